@@ -64,8 +64,8 @@ use crate::ops::reply::{Reply, Synced};
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// The pause between two repairs from the same peer starts at one heartbeat interval, and doubles
-/// at most this many times.
+/// Limits the backoff between two automatic repairs from the same peer. The pause starts at one
+/// heartbeat interval, and doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The exponential backoff between automatic repairs from one peer.
@@ -87,10 +87,10 @@ impl RepairBackoff {
 pub(super) struct RepairProgress {
     /// The client's request; `None` if the node began the repair by itself.
     pub(super) request: Option<RequestId>,
-    /// The peers whose sessions have yet to begin. The current donor is among them only if a
-    /// client's request has arrived during its session.
+    /// The peers from which this repair has yet to fetch keys. If a client requests a repair in the
+    /// middle of a fetch, the peer being fetched from is listed again.
     pub(super) left: BTreeSet<NodeId>,
-    /// The peers whose keys have been merged.
+    /// The peers whose keys this repair has already fetched and merged into the local store.
     pub(super) from: Vec<NodeName>,
     /// How many entries of this node's store the completed merges have changed.
     pub(super) changed: u64,
@@ -103,9 +103,11 @@ impl RepairProgress {
 }
 
 impl BroadcastReplica {
-    /// Begins to merge the keys of all ready peers, at a client's request. Returns an error if the
-    /// repair can't begin. Otherwise it returns `None`, and the repair sends the reply when it
-    /// ends.
+    /// Handles a client's `sync` request: begins a repair, which fetches the keys of all ready
+    /// peers and merges them into the local store.
+    ///
+    /// Returns an error if the repair can't begin. Otherwise returns `None`, and the client gets
+    /// its reply when the repair ends.
     pub(super) fn repair(
         &mut self,
         now: Time,
@@ -125,14 +127,16 @@ impl BroadcastReplica {
         }
         let left = self.links.ready().collect();
         match &mut self.sync.repair {
-            // The running merge began before the request, so its donor must be merged again.
+            // An automatic repair is already fetching from a peer, but may miss writes made just
+            // before the client's request. So start over with all ready peers, including that one.
             Some(repair) => *repair = RepairProgress::of(Some(request), left),
             None => self.begin_repair(now, Some(request), left, effects),
         }
         None
     }
 
-    /// Records that a connected peer supports incremental repairs. That holds until its link ends.
+    /// Records that `peer` supports incremental repairs, which transfer only the parts of the store
+    /// that differ. This is forgotten when the peer disconnects.
     pub(crate) fn allow_incremental_repair(&mut self, peer: NodeId) {
         if let Some(link) = self.links.get_mut(peer) {
             link.repairs_incrementally = true;
@@ -158,7 +162,8 @@ impl BroadcastReplica {
         self.serve_next_repair(now, effects);
     }
 
-    /// The ready peers that may have writes which this node lacks.
+    /// The candidates for an automatic repair: ready peers whose keys differ from this node's, or
+    /// some of whose writes never arrived here. Empty unless this node is ready.
     pub(super) fn peers_to_merge(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
         self.links.iter().filter(|(peer, link)| {
             let differs = link.agreement == CopyAgreement::Differs;
@@ -166,7 +171,9 @@ impl BroadcastReplica {
         })
     }
 
-    /// Begins a repair or a comparison round, if one is due. Spec: Repair.
+    /// Begins an automatic repair from a peer that may have writes which this node lacks, once the
+    /// backoff has passed. If there is no such peer, may begin a round of comparing store hashes
+    /// with the peers. Spec: Repair.
     pub(super) fn consider_repair(&mut self, now: Time, effects: &mut Effects) {
         self.consider_doubt(now, effects);
         self.review_restart_guard();

@@ -33,23 +33,28 @@ use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
 use crate::time::{Time, micros};
 
-/// The most tombstones that a restarted node creates for keys that it does not have (rule 2). A
-/// limit is needed because no tombstone is dropped while a member is absent, and a cache's clients
-/// may delete missing keys all the time.
+/// The most tombstones that a restarted node creates when clients delete keys that it does not
+/// have. An absent member may still hold those keys (rule 2 in the module docs).
+///
+/// The limit bounds memory: tombstones can't be dropped while a member is absent, and the clients
+/// of a cache may delete missing keys all the time.
 const BLIND_DELETIONS_MAX: u32 = 10_000;
 
-/// The precautions that a restarted node still has to take against the writes of its earlier
-/// processes, which an absent member may hold.
+/// Keeps writes from before this node's restart from overriding its new writes and deletions. A
+/// restart loses the keys and the Lamport clock, but an absent member may still hold the old
+/// writes.
 #[derive(Debug, Default)]
 pub(super) struct RestartGuard {
     /// When the wall clock was last read, and its Unix time in milliseconds.
     wall: Option<(Time, u64)>,
     must_raise_clock: bool,
     has_warned_of_wall_clock: bool,
-    /// How many more deletions of keys that this node lacks leave a tombstone (rule 2).
+    /// How many more times deleting a key that this node lacks still leaves a tombstone. After a
+    /// restart, an absent member may hold such a key and bring it back (rule 2 in the module docs).
     blind_deletions_left: u32,
-    /// The prefixes that clients have deleted while this node lacked its earlier keys. They are
-    /// deleted again after each repair (rule 3).
+    /// The prefixes that clients have deleted while this restarted node lacked its keys from before
+    /// the restart. A repair may bring those keys back, so each repair is followed by deleting them
+    /// again (rule 3 in the module docs).
     deleted_prefixes: BTreeSet<String>,
 }
 
@@ -58,15 +63,18 @@ impl RestartGuard {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Returns whether deleting a key that this node lacks should leave a tombstone. If so, it
-    /// counts the deletion against [`BLIND_DELETIONS_MAX`].
+    /// Whether deleting a key that this node lacks should leave a tombstone, because an absent
+    /// member may hold the key from before this node's restart. Each `true` counts against
+    /// [`BLIND_DELETIONS_MAX`].
     pub(super) fn take_blind_deletion(&mut self) -> bool {
         let is_allowed = self.blind_deletions_left > 0;
         self.blind_deletions_left -= u32::from(is_allowed);
         is_allowed
     }
 
-    /// Remembers a client's deletion of `prefix`, if this node may lack earlier keys (rule 3).
+    /// Remembers that a client has deleted `prefix`, if this node may still lack keys from before
+    /// its restart. When a repair brings such keys back, they are deleted too (rule 3 in the module
+    /// docs).
     pub(super) fn on_prefix_deletion(&mut self, prefix: &str) {
         if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
             self.deleted_prefixes.insert(prefix.to_owned());
@@ -84,8 +92,9 @@ impl RestartGuard {
 }
 
 impl BroadcastReplica {
-    /// Decides whether an absent member may hold this node's earlier writes, and if so enables the
-    /// precautions. Called when the node becomes ready.
+    /// Called when the node becomes ready. If it has restarted and a member is absent, that member
+    /// may hold writes from before the restart. This enables the [`RestartGuard`], so that those
+    /// old writes don't override new ones.
     pub(super) fn begin_restart_guard(&mut self) {
         let has_restarted = self.incarnation.0 > 1;
         let applies = has_restarted && !self.has_heard_all_members();
@@ -94,8 +103,9 @@ impl BroadcastReplica {
         self.restart.blind_deletions_left = if may_lack_own_keys { BLIND_DELETIONS_MAX } else { 0 };
     }
 
-    /// Raises the Lamport clock to a reading of the wall clock, if that is still due after a
-    /// restart (rule 1). Called before each write. Spec: TRaiseClock.
+    /// Once after a restart with a member absent, raises the Lamport clock to a value derived from
+    /// the wall clock. New writes then win over the older ones that the absent member may hold
+    /// (rule 1 in the module docs). Called before each write. Spec: TRaiseClock.
     pub(super) fn raise_clock_after_restart(&mut self, now: Time, effects: &mut Effects) {
         if !self.restart.must_raise_clock {
             return;
@@ -114,13 +124,15 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends blind and repeated deletions (rules 2 and 3) once all members have reported the same
-    /// hash as this node has.
+    /// Ends the special handling of deletions after a restart, once all members report the same
+    /// store hash as this node. No member can then bring back a key that this node lacks (rules 2
+    /// and 3 in the module docs).
     pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        // Wait for a running merge: it may have just fetched earlier keys, which make the copies
-        // equal but have yet to be deleted.
+        // Keep the deleted prefixes while a repair runs. It may have just fetched old keys with
+        // such a prefix, which makes the stores equal, but those keys must still be deleted when it
+        // ends.
         if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();

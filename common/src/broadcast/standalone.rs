@@ -61,7 +61,7 @@ impl Broadcast {
     }
 }
 
-/// These methods delegate to the method with the same name of the membership or of the replica.
+/// Accessors that forward to this node's member list (`membership`) or its keys (`replica`).
 impl Broadcast {
     /// Returns the hello with which this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
@@ -93,7 +93,8 @@ impl Broadcast {
         self.membership.member(node)
     }
 
-    /// Returns the invitations to join the cluster. They are kept here if it has no Raft log.
+    /// Returns the invitations that allow new nodes to join. The membership stores them only in a
+    /// cluster without a Raft log.
     pub fn invitations(&self) -> &Invitations {
         self.membership.invitations()
     }
@@ -143,7 +144,7 @@ impl Broadcast {
         self.pair().act(&mut Effects::default(), |membership| membership.set_refusal(reason))
     }
 
-    /// Notifies all members of an invitation, or of its withdrawal.
+    /// Notifies all members that an invitation to join the cluster was created or withdrawn.
     pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
         self.pair().act(effects, |membership| membership.spread(invitation));
     }
@@ -158,8 +159,9 @@ impl Broadcast {
         self.pair().act(effects, |membership| membership.admit(hello));
     }
 
-    /// Checks whether a joining node may take the name of an existing member. Returns whether the
-    /// node has to wait for that check, or the reason for refusing the node.
+    /// Checks a joining node that claims the name of an existing member: it must first answer at
+    /// its own address. Returns `true` while that check is pending, or an error with the reason for
+    /// refusing the node.
     pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
         self.pair().act(effects, |membership| membership.look_at(hello))
     }
@@ -179,7 +181,7 @@ impl Broadcast {
         self.replica.store()
     }
 
-    /// Returns the header for replies about keys.
+    /// Builds the [`Header`] that accompanies this node's replies to clients' requests for keys.
     pub fn header(&self) -> Header {
         self.replica.header()
     }

@@ -12,7 +12,8 @@ use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
 use crate::value::Value;
 
-/// A write of a key: what is stored, broadcast and synced.
+/// A write of one key in broadcast mode. Nodes send it to their peers when it is made, and in the
+/// chunks of a sync or repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
     pub key: Key,
@@ -24,7 +25,7 @@ pub struct Write {
 pub struct Entry {
     /// The write's position in logical time.
     pub version: Version,
-    /// The clock of the write that created the key.
+    /// The Lamport clock of the write that created the key.
     pub created: u64,
     /// The number of writes since the key was created, as far as the writer knew.
     pub writes: u64,
@@ -141,7 +142,7 @@ impl Store {
         due.len()
     }
 
-    /// The highest clock of a tombstone that was dropped.
+    /// The highest Lamport clock among the tombstones that this store has garbage-collected.
     #[doc(hidden)]
     pub fn dropped_through(&self) -> u64 {
         self.dropped_through
@@ -170,8 +171,9 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
-    /// Whether this store could result from `earlier` by merging writes and dropping tombstones.
-    /// That may be false on a node that has restarted its sync, which clears the store.
+    /// Whether this store still reflects every write in `earlier`: each entry is unchanged, was
+    /// overwritten, or was dropped with its tombstone. An incremental backup depends on this. It
+    /// may be false after the node has cleared its store to restart its initial sync.
     pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
         self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
             (Some(now), Some(then)) => now.version > then.version,

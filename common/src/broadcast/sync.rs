@@ -17,31 +17,39 @@ use crate::observe::{BroadcastEvent, Event, Readiness};
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// How many times a session retries or polls a silent donor before it gives up on that donor.
+/// How many times a node that fetches a peer's keys retries or polls without an answer, before it
+/// gives up on that peer.
 pub(super) const TRIES_MAX: u32 = 5;
 
-/// The longest wait for a chunk, in election timeouts. The wait grows while the donor's writes keep
-/// arriving, because the chunk may be queued behind them.
+/// The longest wait for one chunk of a peer's keys, in election timeouts. The wait doubles up to
+/// this limit while the peer's writes keep arriving, because the chunk may be queued behind them.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
 
-/// How many times a session rejects its first chunk because the donor lacks writes that this node
-/// won't get directly. The retries are one heartbeat apart. The donor was connected to the writer
-/// all the time, so writes that have not reached the donor by the last retry never will.
+/// How many times a node restarts fetching a peer's keys because the peer is behind: it lacks
+/// writes that this node can't get directly from their writer.
+///
+/// The attempts are one heartbeat apart. The peer stays connected to the writer, so a write that
+/// has not reached the peer by the last attempt never will.
 const BEHIND_MAX: u32 = 10;
 
-/// The state of this node's sync at its start, and of its later repairs.
+/// This node's progress in fetching keys from its peers: the initial sync at its start, and later
+/// repairs.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastSyncProgress {
     /// The number of the latest session. Answers with an older number are ignored.
     sessions: u64,
     pub(super) session: Option<BroadcastStateTransfer>,
-    /// The donors that have failed since the last successful session.
+    /// The peers from which fetching keys has failed since the last success. Other peers are tried
+    /// first.
     failed: BTreeSet<NodeId>,
-    /// Until this time, a starting node delays its sync if some members are not connected.
+    /// A starting node waits until this time for all members to connect, before it fetches a peer's
+    /// keys.
     member_deadline: Time,
-    /// Until this time, a starting node waits for a ready member. Later it may serve without one.
+    /// A starting node waits until this time for a ready member from which to fetch the keys. After
+    /// that, it may serve clients without having fetched any.
     donor_deadline: Time,
-    /// Set if the node serves clients, but may lack keys that an absent member has.
+    /// Set if this node's keys may be incomplete: they stem from a node that began to serve without
+    /// finding a ready member to fetch from, so an absent member may have more.
     pub(super) doubt: Option<Doubt>,
     pub(super) repair: Option<RepairProgress>,
 }
@@ -50,30 +58,39 @@ pub(super) struct BroadcastSyncProgress {
 #[derive(Debug)]
 pub(super) struct BroadcastStateTransfer {
     pub(super) donor: NodeId,
-    /// Set in an incremental repair; `None` if the donor sends its whole copy.
+    /// The comparison of hash trees that finds which keys an incremental repair must fetch. `None`
+    /// if the peer sends all its keys.
     pub(super) search: Option<DifferenceSearch>,
     number: u64,
     chunk: u64,
     /// The last key of the previous chunk, in the transfer of a whole copy.
     after: Option<Key>,
-    /// How many waits have ended since the donor's last sign of progress.
+    /// How many times the wait for a chunk has timed out since the sending peer last showed
+    /// progress.
     pub(super) tries: u32,
     /// When the awaited chunk was last requested.
     requested_at: Time,
-    /// How long to wait for the chunk before the next retry or poll.
+    /// The timeout for a requested chunk of keys, after which this node repeats the request or
+    /// polls the peer.
     pub(super) wait: Duration,
-    /// The number of the donor's latest write when the wait began. If it rises, the link works.
+    /// The number of the last write received from the peer when this node began to wait for its
+    /// chunk. If later writes arrive, the link is only slow, not dead.
     pub(super) donor_writes: u64,
-    /// How many times the first chunk was rejected because the donor lacked writes.
+    /// How many times this transfer was restarted because the sending peer still lacked writes that
+    /// this node needs. See [`BEHIND_MAX`].
     behind: u32,
-    /// The donor's [`Doubt`] when the session began.
+    /// Set if, when the transfer began, the sending peer had reported that its own keys may be
+    /// incomplete.
     doubt: Option<Doubt>,
-    /// How many writes of each node this node had heard of when the session began.
+    /// For each writer, how many of its writes this node had received or missed when the transfer
+    /// began. A starting node discards those writes, so the transfer must supply them again.
     before: BTreeMap<NodeId, Heard>,
-    /// For each peer that was connected at the first request: the write number after which that
-    /// peer's writes arrive here directly.
+    /// For each peer that was connected when the first chunk was requested: the number of its last
+    /// write before it connected. Later writes arrive directly, but earlier ones must come from
+    /// this transfer.
     subscribed: BTreeMap<NodeId, Heard>,
-    /// How many writes of each node the donor had heard of, according to its first chunk.
+    /// For each writer, how many of its writes the sending peer had received or knew to be lost, as
+    /// reported in the transfer's first chunk.
     pub(super) theirs: BTreeMap<NodeId, Heard>,
     /// How many of the donor's entries have changed this node's store.
     won: u64,
@@ -105,9 +122,11 @@ impl BroadcastStateTransfer {
         RepairChunkId { session: self.number, chunk: self.chunk }
     }
 
-    /// Whether the donor's `first` chunk shows that it has all writes that this node won't get
-    /// directly. Those are the writes from before this node connected to their writer, and those
-    /// that this node discarded when it cleared its store.
+    /// Whether the peer that sent the `first` chunk of a sync is up to date enough to copy from. It
+    /// must have all writes that this node won't get directly from their writers:
+    ///
+    /// - the writes made before this node connected to their writer, and
+    /// - the writes that this node discarded when it cleared its store for the sync.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
         let covers = |(peer, subscribed): (&NodeId, &Heard)| {
             let dropped = self.before.get(peer);
@@ -140,17 +159,19 @@ impl BroadcastReplica {
         self.begin_donor_wait(now);
     }
 
-    /// Starts or restarts the wait for a ready peer.
+    /// Sets the deadline until which a starting node waits for a ready peer to fetch the keys from.
+    /// After the deadline, the node may serve an empty store.
     ///
-    /// The wait restarts when a ready peer is lost: a sync may outlast the first wait, and a short
-    /// break of its link must not make the node serve an empty store.
+    /// Called again when a ready peer disconnects. A long sync may outlast the first deadline, and
+    /// a brief disconnection must not make the node give up.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
         self.timers.set(BroadcastTimer::DonorWait, self.sync.donor_deadline);
     }
 
-    /// Begins a session or makes the node ready, if that is possible now. On a ready node, it
-    /// considers a repair. Called after every change that the decision depends on.
+    /// Advances a starting node if possible: begins to fetch a peer's keys, or makes the node
+    /// ready. On a ready node, begins a repair if one is due. Called after every change that may
+    /// allow one of these.
     pub(super) fn consider_sync(&mut self, now: Time, effects: &mut Effects) {
         if !self.roster.has_joined || self.sync.session.is_some() {
             return;
@@ -192,8 +213,9 @@ impl BroadcastReplica {
         })
     }
 
-    /// Chooses a ready peer as the donor, avoiding those that have just failed, and preferring one
-    /// that is not in doubt. Ties go to the next higher id, so that nodes choose different donors.
+    /// Chooses the ready peer from which to fetch the keys. Avoids peers that have just failed, and
+    /// prefers one whose keys are not marked as possibly incomplete. Among equals, takes the next
+    /// id above this node's, so that starting nodes spread over different peers.
     fn choose_donor(&mut self) -> Option<NodeId> {
         if self.links.ready().all(|peer| self.sync.failed.contains(&peer)) {
             self.sync.failed.clear();
@@ -216,8 +238,8 @@ impl BroadcastReplica {
 
     pub(super) fn begin_session(&mut self, now: Time, donor: NodeId, effects: &mut Effects) {
         if !self.ready {
-            // Clearing discards the writes received so far. The donor must supply them again, so
-            // the session records their numbers in `before`.
+            // A starting node syncs into an empty store. This discards the writes received so far,
+            // so the session's `before` field records which writes the peer must supply again.
             self.store.clear();
         }
         self.rounds.abandon();
@@ -248,8 +270,9 @@ impl BroadcastReplica {
     pub(super) fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         if session.chunk == 0 {
-            // Each request for the first chunk gets a new session number, because an answer to an
-            // earlier request would not cover the peers that have connected since.
+            // Use a new session number whenever the first chunk is requested, so that late answers
+            // to earlier requests are ignored. They may lack writes of peers that have connected
+            // since.
             self.sync.sessions += 1;
             session.number = self.sync.sessions;
             session.subscribed = self.links.subscribed();
@@ -277,7 +300,8 @@ impl BroadcastReplica {
         let session = self.sync.session.as_mut();
         let Some(session) = session.filter(|session| session.donor == peer) else { return };
         if session.search.is_some() {
-            // Leave the timer alone: without polls, the donor would move on to another peer.
+            // In an incremental repair, don't postpone the retry timer. It triggers the polls,
+            // without which the peer would stop waiting for this node and serve another.
             session.tries = 0;
         } else {
             self.timers.set(BroadcastTimer::Retry, now + session.wait);
@@ -297,8 +321,9 @@ impl BroadcastReplica {
         let Some(session) = session.filter(|session| session.search.is_none()) else {
             return; // A duplicate, or a chunk of an earlier session.
         };
-        // Adapt the wait to twice the round trip, but at most halve it: a late answer to an earlier
-        // request makes the round trip look too short.
+        // Shorten the timeout for the next chunk towards twice the round trip. Shrink it by at most
+        // half, because this chunk may answer an earlier request, which makes the round trip look
+        // too short.
         let took = now.since(session.requested_at);
         session.wait = session.wait.min(took * 2).max(session.wait / 2);
         session.wait = session.wait.max(self.config.election_timeout / 2);
@@ -366,7 +391,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends the current session, and lets the donor of an incremental repair serve its next peer.
+    /// Ends the current transfer of keys from a peer, and returns it. In an incremental repair,
+    /// notifies the peer, so that it can serve the next node.
     fn end_session(&mut self, now: Time, effects: &mut Effects) -> Option<BroadcastStateTransfer> {
         let session = self.sync.session.take()?;
         self.timers.cancel(BroadcastTimer::Retry);
@@ -397,8 +423,8 @@ impl BroadcastReplica {
             session.tries += 1;
             session.wait = shortest_wait;
         } else {
-            // The donor's writes still arrive. On a slow link the chunk may be queued behind many
-            // more of them, so wait longer.
+            // The peer's writes are still arriving, so the link works but may be slow. The
+            // requested chunk may be queued behind more writes, so double the timeout.
             let longest_wait = self.config.election_timeout * WAIT_TIMEOUTS_MAX;
             session.wait = longest_wait.min(session.wait * 2);
         }
@@ -432,10 +458,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Abandons the current session, and turns to another donor.
+    /// Abandons the transfer of keys from the current peer, and moves on to the next peer.
     ///
-    /// A node that is not ready also clears its store. The incomplete copy may have keys that no
-    /// other node has, and would make this node differ from the others.
+    /// A starting node also clears its store. The partial copy may have keys that no other node
+    /// has, and keeping them would make this node diverge.
     pub(super) fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = self.end_session(now, effects) else { return };
         if self.config.is_traced {

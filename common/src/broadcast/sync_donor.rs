@@ -21,10 +21,11 @@ const _: () =
     assert!(CHUNK_BYTES_MAX + ENTRY_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX < FRAME_BYTES_MAX / 2);
 
 impl BroadcastReplica {
-    /// Sends the peer `to` the chunk of entries that follows the key `after`. Spec: ServeSync.
+    /// Serves a full sync: sends the peer `to` the next chunk of entries, beginning after the key
+    /// `after`. Spec: ServeSync.
     ///
-    /// The donor keeps no state for the session, and reads each chunk from its current store. That
-    /// suffices because the requester receives all newer writes directly.
+    /// Each chunk is read from the live store, without a snapshot. That suffices because writes
+    /// made during the sync reach the peer directly from their writers.
     pub(super) fn serve_sync(
         &mut self,
         to: NodeId,
@@ -66,7 +67,8 @@ impl BroadcastReplica {
         effects.send(to, Message::SyncRefused { session });
     }
 
-    /// How many writes of each node this node has heard of, including its own.
+    /// For each node, this one included: how many of its writes this node has received or knows to
+    /// be lost.
     pub(super) fn heard_with_own(&self) -> BTreeMap<NodeId, Heard> {
         let own = Heard { incarnation: self.incarnation, number: self.number, missed: 0 };
         let mut heard = self.links.heard().clone();

@@ -15,12 +15,15 @@ use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;
 
-/// A keep-alive for use while a save holds back other messages. No sync session has this number, so
-/// nodes of every version ignore the content. A heartbeat can't serve instead, because it would
-/// overtake the writes that it counts.
+/// A keep-alive that is sent while other messages wait for a write to the disk. It refuses a sync
+/// session that never exists, so peers of every version ignore its content.
+///
+/// A heartbeat can't be used: it would announce writes that are still held back, and peers would
+/// take them for lost.
 const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
 
-/// A node's membership and its broadcast replica, borrowed together for a step.
+/// Borrows a node's member list and its broadcast-mode keys together, to handle an input that may
+/// affect both.
 pub(crate) struct ReplicaWithMembership<'a> {
     pub(crate) membership: &'a mut Membership,
     pub(crate) replica: &'a mut BroadcastReplica,
@@ -93,8 +96,8 @@ impl ReplicaWithMembership<'_> {
         }
     }
 
-    /// Ends a batch of steps. Saves the members if they have changed, at most once for each commit.
-    /// Debug builds also check the replica's invariants.
+    /// Finishes a batch of inputs: saves the member list to disk if it has changed, at most once
+    /// per disk commit. Debug builds also check the replica's invariants.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.act(effects, |membership| membership.on_flush(now));
         if let Some(version) = self.membership.version() {
@@ -114,7 +117,8 @@ impl ReplicaWithMembership<'_> {
         self.replica.send_heartbeat_to(to, effects);
     }
 
-    /// Calls `act` on the membership, and then applies the actions that the call has queued.
+    /// Runs the closure `act` on the membership. Then carries out what the membership has requested
+    /// during the call, such as sending messages or updating the replica's list of members.
     pub(crate) fn act<T>(
         &mut self,
         effects: &mut Effects,

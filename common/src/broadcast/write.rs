@@ -104,8 +104,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Reports that `writes` writes of the peer `from` were lost, which voids the comparison round.
-    /// A node that is not ready only traces the loss, because its donor supplies those writes.
+    /// Reports that `writes` writes of the peer `from` never arrived. The stores now differ, so any
+    /// running comparison of store hashes is abandoned.
+    ///
+    /// A starting node only traces the loss, because its initial sync supplies those writes.
     pub(super) fn observe_missed(&mut self, from: NodeId, writes: u64, effects: &mut Effects) {
         if writes > 0 && self.ready {
             self.rounds.abandon();

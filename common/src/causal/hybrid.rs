@@ -34,8 +34,8 @@ const WALL_MS_MAX: u64 = 1 << 46;
 /// be not set yet.
 const WALL_MS_MIN: u64 = 1_735_689_600_000;
 
-/// The end of valid timestamps, in milliseconds since 1970. It is twice [`WALL_MS_MAX`], so that
-/// counting can continue from the latest wall clock.
+/// Valid timestamps are below this time, in milliseconds since 1970. It is twice [`WALL_MS_MAX`],
+/// so that timestamps can keep increasing even if the wall clock is stuck at its maximum.
 const UNIX_MS_END: u64 = 1 << 47;
 
 /// The number of low bits in a timestamp that hold the counter within a millisecond.
@@ -77,10 +77,11 @@ impl Timestamp {
     }
 }
 
-/// A node's hybrid clock.
-///
-/// Invariant: `latest` is plausible ([`Timestamp::is_plausible`]) if the restored value is. Until
+/// A hybrid logical clock, which gives writes timestamps that stay close to the wall clock. Until
 /// [`Self::set_wall`] is called, the wall clock counts from 1970.
+///
+/// Invariant: `latest` is in the valid range ([`Timestamp::is_plausible`]), provided that the value
+/// passed to [`Self::restore`] was.
 #[derive(Debug, Clone, Default)]
 pub struct HybridClock {
     /// The latest timestamp that was issued or seen.
@@ -105,12 +106,14 @@ impl HybridClock {
         self.wall_ms.saturating_add(passed).min(WALL_MS_MAX)
     }
 
-    /// Issues the timestamp for a new write. The result is always later than `held`, the latest
-    /// timestamp among the key's versions.
+    /// Issues the timestamp for a new write. It is always later than `held`, the latest timestamp
+    /// among the key's versions.
     ///
-    /// Normally it is also later than all timestamps issued or seen, and not before the wall clock,
-    /// which is capped at `limit_ms` (see [`limit_ms`]). But if the latest timestamp is far ahead
-    /// of both the wall clock and that limit, it came from a wrong clock, and this clock goes back.
+    /// Normally it is also later than all timestamps issued or seen, and not before the wall clock.
+    /// `limit_ms` caps a wall clock that runs ahead of the peers' (see [`limit_ms`]).
+    ///
+    /// The exception: if an earlier timestamp is far ahead of both the wall clock and `limit_ms`,
+    /// it came from a wrong clock. This clock then goes back to the wall clock.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
         let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);
@@ -141,9 +144,11 @@ impl HybridClock {
     }
 }
 
-/// Computes the cap for a node's wall clock, in milliseconds since 1970: [`SKEW_MS_MAX`] after the
-/// lower median of its own and its peers' wall clocks. If more than half of those clocks are right,
-/// so is the median. Returns `None` without peers.
+/// Returns the latest wall clock time that this node should believe, in milliseconds since 1970, or
+/// `None` without peers.
+///
+/// The limit is [`SKEW_MS_MAX`] after the lower median of all wall clocks, this node's included.
+/// The median is right if more than half of the clocks are.
 pub fn limit_ms(own_wall: u64, peers: impl Iterator<Item = u64>) -> Option<u64> {
     let mut walls: Vec<u64> = peers.chain([own_wall]).map(|wall| wall.min(WALL_MS_MAX)).collect();
     walls.sort_unstable();

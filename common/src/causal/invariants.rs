@@ -43,8 +43,9 @@ impl Causal {
         Ok(())
     }
 
-    /// Checks that the durable state is never ahead of the live one, and equals it if no step
-    /// waits for the disk. Replies that skip the wait for a sync are based on the durable state.
+    /// Checks the clocks and the WAL position that are recorded as being on disk. They must never
+    /// be ahead of the live ones, and must equal them if no fsync is pending. Replies that don't
+    /// wait for an fsync rely on them.
     fn check_durable_state(&self) -> Result<(), String> {
         let durable = &self.durable;
         let (position, durable_position) = self.positions();

@@ -25,7 +25,8 @@ pub struct Log {
 /// The part of the log that holds one writer's writes.
 #[derive(Debug, Clone, Default)]
 struct RecentWritesOfWriter {
-    /// The counter of the last write that the log no longer has; `writes` begins after it.
+    /// The counter of the last write that was dropped from the log. The first entry of `writes` has
+    /// the counter `base + 1`.
     base: u64,
     /// The writes in order, each with the running total of this writer's bytes up to and including
     /// it.
@@ -120,7 +121,8 @@ impl Log {
         self.writers.values().flat_map(|kept| &kept.writes).map(|(_, write)| write)
     }
 
-    /// Returns the dot of each writer's last write that the log no longer has, if there is one.
+    /// For each writer, returns the id (dot) of the last write that was dropped from the log. Omits
+    /// writers of which nothing was dropped.
     pub fn bases(&self) -> Vec<Dot> {
         let bases = self.writers.iter().map(|(node, kept)| (*node, kept.base));
         let bases = bases.filter(|(_, base)| *base > 0);
@@ -158,7 +160,9 @@ impl RecentWritesOfWriter {
         self.base + self.writes.len() as u64
     }
 
-    /// The running total of this writer's bytes up to `counter`, clamped to the range in the log.
+    /// The cumulative size of this writer's writes up to `counter`, in bytes. The difference of two
+    /// results is the size of a range of writes. `counter` is clamped to the range that the log
+    /// holds.
     fn total_at(&self, counter: u64) -> u64 {
         let position = counter.min(self.last()).checked_sub(self.base + 1);
         let found = position.and_then(|position| self.writes.get(usize::try_from(position).ok()?));

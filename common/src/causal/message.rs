@@ -68,7 +68,8 @@ pub enum Message {
         session: u64,
         /// The buckets to fetch. Only the transfer's first `SyncFetch` has them.
         buckets: Option<BucketSet>,
-        /// The position up to which the sender has merged versions; `None` at the beginning.
+        /// The last version that the requesting node has merged; the next chunk begins after it.
+        /// `None` requests the first chunk.
         after: Option<Cursor>,
     },
     /// Answers `SyncFetch` with the next versions, in the order of their keys.
@@ -86,8 +87,8 @@ pub enum Message {
 pub struct Ack {
     /// The cumulative acknowledgement: all writes in this clock are applied and durable.
     pub clock: VectorClock,
-    /// The selective acknowledgement: writes that are buffered but not applied yet. They are not
-    /// durable.
+    /// The selective acknowledgement: writes that the node has received but can't apply yet. They
+    /// are only in memory, so a crash loses them.
     pub beyond: Vec<Dot>,
 }
 
@@ -102,7 +103,8 @@ pub struct Beat {
     pub ready: bool,
     /// The heartbeat's sequence number, which peers confirm in their `hears`.
     pub number: u64,
-    /// The nodes that the sender hears, with the number of the last heartbeat from each.
+    /// The nodes that the sender is connected to and does not suspect, each with the number of the
+    /// last heartbeat received from it.
     pub hears: Vec<(NodeId, u64)>,
     /// The hash of the sender's keys and versions. Nodes with equal clocks should have equal
     /// hashes.
@@ -119,11 +121,13 @@ pub struct SyncChunk {
     pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,
-    /// The position up to which the sender has scanned its versions; `None` in the last chunk.
+    /// The last version that the sender scanned for this chunk; the next chunk begins after it.
+    /// `None` in the final chunk.
     pub last: Option<Cursor>,
 }
 
-/// The most dots in an acknowledgement's `beyond`.
+/// The most writes that one acknowledgement lists individually as received but not yet applied
+/// ([`Ack::beyond`]).
 pub(super) const BEYOND_MAX: usize = 256;
 
 /// The most nodes in a heartbeat's `hears`. It must be at least the limit for the number of

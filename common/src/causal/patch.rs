@@ -11,7 +11,8 @@ use crate::sizes::DOT_BYTES;
 #[doc(hidden)]
 pub use Cursor as Place;
 
-/// The position of a version in a store, ordered by key and then by dot.
+/// Marks how far a state transfer has got through a store's versions. Versions are ordered by key,
+/// and then by the id of their write (dot).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cursor {
     pub key: Key,
@@ -24,7 +25,7 @@ impl Cursor {
         Self { key: key.clone(), dot: version.dot }
     }
 
-    /// Whether a version is at this position or before it.
+    /// Whether `version` of `key` sorts at or before this cursor.
     pub fn reaches(&self, key: &Key, version: &Version) -> bool {
         (key, version.dot) <= (&self.key, self.dot)
     }
@@ -40,13 +41,14 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// Computes the patch that turns our versions into the merge of ours and theirs. Both inputs
-    /// must be sorted, and cover the same range of positions.
+    /// Merges another node's versions with ours, and returns the changes to make to our store. Both
+    /// inputs must be sorted, and cover the same range of the store.
     ///
-    /// A version that both sides have stays. A version that only one side has stays unless the
-    /// other side's clock covers it, which means that it was replaced there. If two different
-    /// versions have the same dot, because a copy of a disk has reused the dot, the greater version
-    /// stays.
+    /// - A version that both nodes have is kept.
+    /// - A version that only one node has is dropped if the other node's vector clock includes its
+    ///   write: that node has seen the version and replaced it. Otherwise it is kept.
+    /// - If two different versions have the same write id (dot), the greater one is kept. A node
+    ///   started from a copied disk can reuse ids.
     pub fn join<'a>(
         (ours, our_clock): (impl Iterator<Item = (&'a Key, &'a Version)>, &VectorClock),
         (theirs, their_clock): (Vec<(Key, Version)>, &VectorClock),

@@ -15,8 +15,8 @@ pub struct Record {
     /// The position of the record's last step; a node numbers its steps consecutively from 1. A
     /// snapshot that covers this position makes the record obsolete.
     pub position: u64,
-    /// The log's clock, in milliseconds. It advances only while the node runs, and decides when the
-    /// remembered outcomes of requests expire.
+    /// The record's timestamp in milliseconds, on a clock that advances only while the node runs.
+    /// The stored results by which retried requests are recognised expire by this clock.
     pub log_ms: u64,
     pub steps: Vec<Step>,
 }
@@ -34,10 +34,11 @@ pub enum Step {
         /// The Lamport clock of the node that sends its state.
         lamport: u64,
     },
-    /// One chunk of a state transfer was merged, which changed the staged state by this patch.
+    /// One chunk of a state transfer was merged. The patch applies to the transfer's working copy
+    /// of the keys, which replaces the live store at `EndSync`.
     Stage(Patch),
-    /// The state transfer ends: its staged state, plus the writes applied since it began, replaces
-    /// the live state.
+    /// A state transfer is complete. Its merged copy of the keys replaces the live store, and the
+    /// writes that arrived during the transfer are applied on top.
     EndSync,
     /// The node has a complete state from now on, and serves clients.
     Ready,

@@ -110,7 +110,8 @@ struct DecodedSnapshot {
     /// The key that is being read, and its versions so far.
     open: Option<(Key, Vec<Version>)>,
     sessions: Sessions,
-    /// Whether all rows of the sessions came in a valid order.
+    /// Whether the snapshot's stored request results (`sessions`) were all in a valid order so far.
+    /// If not, the snapshot is rejected as damaged.
     is_valid: bool,
 }
 
@@ -171,7 +172,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// The state after so many writes, some of them concurrent.
+    /// Builds a test snapshot that holds `position` writes of two nodes, some of them concurrent.
     pub(crate) fn snapshot(position: u64) -> Snapshot {
         let mut clock = VectorClock::default();
         let mut store = Store::default();
@@ -222,7 +223,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// The size of a frame is limited, that of all versions of a key together is not.
+    /// All versions of one key together may exceed the size limit of a frame, so a snapshot must be
+    /// able to split them over several frames.
     #[test]
     fn a_key_with_many_versions_goes_over_several_frames() {
         let mut sent = snapshot(1);
@@ -235,7 +237,8 @@ pub(crate) mod tests {
         assert_eq!(parts(&read), parts(&sent));
     }
 
-    /// Valid frames of two different snapshots.
+    /// A file that combines the head of one snapshot with the body of another is rejected, although
+    /// each frame is valid by itself.
     #[test]
     fn parts_of_two_snapshots_are_none() {
         let [one, other] = [snapshot(10), snapshot(20)];

@@ -59,8 +59,8 @@ impl Causal {
             level: detector.level(now),
             suspected: detector.is_suspected(),
             since_ms: since.map(millis),
-            // A connection that works in only one direction is soon closed, but must still be
-            // reported as one-way afterwards.
+            // If the member is disconnected, report whether its last connection was one-way. Such a
+            // connection is soon closed, so the status would otherwise hide the cause.
             hears_us: hears_us.or_else(|| self.heartbeats.was_deaf(member).then_some(false)),
         })
     }

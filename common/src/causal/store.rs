@@ -51,9 +51,9 @@ struct KeyVersions {
 /// A key's versions before and after a change.
 #[derive(Debug, Clone)]
 pub struct Changed {
-    /// `None` if the key did not exist.
+    /// The key's versions before the change; `None` if the key did not exist.
     pub before: Option<Versions>,
-    /// `None` if the key does not exist any more.
+    /// The key's versions after the change; `None` if the key no longer exists.
     pub after: Option<Versions>,
 }
 
@@ -145,7 +145,8 @@ impl Store {
         self.from(prefix, after.map(Key::as_str)).skip_while(move |(key, _)| Some(*key) == after)
     }
 
-    /// Iterates over the single versions of all keys, beginning after the position `after`.
+    /// Iterates over all versions in the store, each with its key, in key order. Begins after the
+    /// cursor `after`, or at the first version if it is `None`.
     pub fn behind<'a>(
         &'a self,
         after: Option<&'a Cursor>,
@@ -199,9 +200,9 @@ impl Store {
         self.tree.root()
     }
 
-    /// Checks that no key is without versions, and that the sizes and the set of keys with
-    /// differing values match the keys. The tree's root is checked against the keys' cached
-    /// hashes, which are not recomputed.
+    /// Checks that each key has a version, and that the store's derived data matches its keys: the
+    /// sizes, the `differing` set and the root of the hash tree. Each key's cached hash is trusted,
+    /// not recomputed.
     pub(super) fn check_summaries(&self) -> Result<(), String> {
         let mut expected = Self::default();
         for (key, entry) in self.keys.range("", None) {

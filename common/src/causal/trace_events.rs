@@ -17,26 +17,28 @@ use crate::protocol::held_effects::AwaitedSyncGroup;
 /// The changes that a traced node has not reported yet.
 #[derive(Debug, Default)]
 pub(super) struct TracedChanges {
-    /// Whether the node's state must be reported at the end of this flush.
+    /// Whether the node's state must be written to the trace after the current batch of inputs.
     is_due: bool,
-    /// Whether the members have changed since they were last reported.
+    /// Whether the member list has changed since it was last written to the trace.
     has_members: bool,
-    /// The keys that may have changed.
+    /// The keys that may have changed since the node's state was last written to the trace.
     changed: BTreeSet<Key>,
-    /// Whether all keys must be reported, as after a state transfer.
+    /// Whether the next state in the trace must list all keys rather than only `changed`, as after
+    /// a state transfer.
     is_all_changed: bool,
     /// The steps of the last WAL record that was replayed at the start.
     last: Vec<Redone>,
 }
 
 impl TracedChanges {
-    /// Forgets the steps of the previous record, because recovery replays the next one.
+    /// Called before recovery replays a WAL record. Forgets the changes of the previous record,
+    /// because the trace reports only those of the last one.
     pub(super) fn begin_record(&mut self) {
         self.last.clear();
     }
 
-    /// Records a step that recovery has replayed. `staged` holds the keys of the state transfer in
-    /// progress after that step, if any.
+    /// Remembers a change that recovery has replayed from the WAL, to report it in the trace. If a
+    /// state transfer is being replayed, `staged` holds its merged keys after this change.
     pub(super) fn note_redone(&mut self, step: &Step, staged: Option<&Store>) {
         self.last.push(redone(step, staged));
     }
@@ -55,7 +57,8 @@ impl TracedChanges {
 }
 
 impl Causal {
-    /// Reports the event that `detail` builds, if the node is traced.
+    /// If tracing is enabled, emits the event that `detail` builds. Traces are checked against the
+    /// TLA+ specification.
     pub(super) fn trace(
         &mut self,
         effects: &mut Effects,
@@ -67,7 +70,8 @@ impl Causal {
         }
     }
 
-    /// Makes a traced node report its state at the end of this flush.
+    /// If tracing is enabled, makes the node write its state to the trace after the current batch
+    /// of inputs.
     pub(super) fn request_state_trace(&mut self) {
         if let Some(traced) = &mut self.traced {
             traced.is_due = true;
@@ -113,7 +117,7 @@ impl Causal {
         });
     }
 
-    /// Reports the members if they have changed.
+    /// Writes the member list to the trace, if tracing is enabled and the list has changed.
     pub(super) fn trace_members(&mut self, effects: &mut Effects) {
         let is_due = |traced: &mut TracedChanges| std::mem::take(&mut traced.has_members);
         if self.traced.as_deref_mut().is_some_and(is_due) {
@@ -122,8 +126,9 @@ impl Causal {
         }
     }
 
-    /// Reports if writes were dropped from the log since [`Self::log_bases_if_traced`] returned
-    /// `before`.
+    /// Emits the trace event that `detail` builds, if writes were dropped from the log of recent
+    /// writes. `before` is the result of [`Self::log_bases_if_traced`] from before the log was
+    /// changed.
     pub(super) fn trace_log(
         &mut self,
         before: Option<Vec<Dot>>,
@@ -137,8 +142,8 @@ impl Causal {
         }
     }
 
-    /// Reports the synced vector clock on which a reply is based that does not wait for the next
-    /// sync.
+    /// Emits a trace event for a reply that is sent without waiting for the pending fsync. `detail`
+    /// builds the event from the vector clock of the writes that are already on disk.
     pub(super) fn trace_durable(
         &mut self,
         detail: fn(VectorClock) -> CausalDetail,
@@ -147,14 +152,15 @@ impl Causal {
         self.trace(effects, |causal| detail(causal.durable.clock.clone()));
     }
 
-    /// Returns each writer's last write that was dropped from the log, for a later
-    /// [`Self::trace_log`]. `None` unless the node is traced.
+    /// If tracing is enabled, returns each writer's last write that was dropped from the log of
+    /// recent writes. Pass the result to [`Self::trace_log`] after changing the log, to trace any
+    /// further drops.
     pub(super) fn log_bases_if_traced(&self) -> Option<Vec<Dot>> {
         self.traced.as_ref().map(|_| self.log.bases())
     }
 
-    /// Reports the node's state at the end of a flush, if the node is traced and something
-    /// happened.
+    /// Writes the node's clocks and changed keys to the trace after a batch of inputs, if
+    /// [`Self::request_state_trace`] was called during the batch.
     pub(super) fn trace_state(&mut self, effects: &mut Effects) {
         let Some(traced) = self.traced.as_deref_mut().filter(|traced| traced.is_due) else {
             return;
@@ -186,7 +192,7 @@ fn held(store: &Store) -> KeyDots {
     store.iter().map(|(key, versions)| (key.clone(), dots(versions))).collect()
 }
 
-/// Lists each key in `changed` with the dots of its versions in `store`.
+/// For a trace event, lists each key in `changed` with the ids (dots) of its versions in `store`.
 pub(super) fn held_of(store: &Store, changed: &[Key]) -> KeyDots {
     changed.iter().map(|key| (key.clone(), dots(store.get(key)))).collect()
 }

@@ -2,12 +2,14 @@
 
 use crate::hash_tree::{Bucket, BucketSet, HashTree};
 
-/// The buckets in which a requester's copy differs from the donor's. It takes at most 520 KiB, and
-/// a clone shares the data.
+/// The hash tree buckets that a repairing peer has reported as different from this node's. This
+/// node sends the peer the entries in these buckets.
+///
+/// The set takes at most 520 KiB, and a clone shares the data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DifferingBuckets {
     buckets: BucketSet,
-    /// The requester's hashes of `buckets`.
+    /// For each of `buckets`, the hash that the repairing peer has reported for its own keys.
     requester_hashes: HashTree,
 }
 
@@ -19,11 +21,11 @@ impl DifferingBuckets {
         }
     }
 
-    /// Whether a bucket was reported, and still differs from the donor's current hash tree.
+    /// Whether a repair must send the entries in `bucket`: the repairing peer has reported the
+    /// bucket as different, and the peer's hash still differs from this node's in `donor_tree`.
     ///
-    /// The second condition helps a donor that returns with an outdated copy, and at first differs
-    /// in all buckets. It soon repairs its own copy, and need not send its peers the entries that
-    /// it has just fetched.
+    /// The hashes are compared again because this node may itself have been outdated, and have
+    /// caught up since the report. It then need not send the entries that it has just fetched.
     pub(super) fn contains(&self, bucket: Bucket, donor_tree: &HashTree) -> bool {
         self.buckets.contains(bucket)
             && self.requester_hashes.leaf(bucket) != donor_tree.leaf(bucket)

@@ -16,8 +16,9 @@ use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
 use crate::time::Time;
 
-/// The most keys that the donor examines for one chunk, so that a step takes a few milliseconds.
-/// The store has no index by bucket, which would cost memory and time for every write.
+/// The most keys that a node scans to build one chunk of a repair, so that the scan takes only a
+/// few milliseconds. A scan is needed because the store has no index by hash tree bucket: such an
+/// index would slow down every write and cost memory.
 const EXAMINED_KEYS_MAX: usize = 50_000;
 
 /// The most bytes that the hash of a branch or leaf takes in a frame, with its position.
@@ -50,8 +51,9 @@ impl BroadcastReplica {
         effects.send(from, Message::Repair(RepairMessage::Status { id, is_queued }));
     }
 
-    /// Answers the next queued request, unless a chunk is still in flight to a requester that has
-    /// not stalled. Called whenever that may have changed. Spec: TServeRepair.
+    /// Sends a chunk to the next peer that waits for a repair from this node. Only one chunk is in
+    /// flight at a time, so this first waits until the previous chunk is acknowledged or times out.
+    /// Called whenever that may have happened. Spec: TServeRepair.
     pub(in crate::broadcast) fn serve_next_repair(&mut self, now: Time, effects: &mut Effects) {
         let timeout = self.config.election_timeout;
         if self.turns.deadline(timeout).is_none_or(|deadline| deadline <= now) {
@@ -63,11 +65,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Sends the chunk for the next queued request, if there is one.
+    /// Answers the next queued repair request, if any, with a chunk of hashes or entries.
     ///
-    /// The chunk is read from the current store, not from a copy made for the session. Dropping
-    /// tombstones is safe only because of that: a chunk never has older values than the heartbeats
-    /// before it have reported.
+    /// The chunk must be read from the current store, not from a snapshot. A snapshot could hold a
+    /// value whose deletion this node's heartbeats have already reported. If the peers had dropped
+    /// the tombstone by then, the key would come back.
     fn begin_next_turn(&mut self, now: Time, effects: &mut Effects) {
         let Some(turn) = self.turns.take_next() else { return };
         let content = match &turn.query {
@@ -112,9 +114,11 @@ fn nonzero_hashes(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
     (0..=u8::MAX).zip(hashes.iter().copied()).filter(|(_, hash)| *hash != 0)
 }
 
-/// Reads the leaf hashes of as many of `branches` as fill a chunk of the smallest size. The small
-/// size also limits the list of buckets in the next request, which matters because only chunks are
-/// paced, not requests.
+/// Builds a repair chunk with the leaf hashes of `branches`. Stops adding branches once the chunk
+/// has [`CHUNK_BYTES_MIN`] bytes.
+///
+/// The chunk is kept small because the peer's next request lists the leaves that differ, and
+/// nothing else limits the bandwidth that requests use.
 fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
     let mut hashes = Vec::new();
     let mut through = 0;
@@ -132,8 +136,9 @@ fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
     RepairContent::Leaves { through, hashes }
 }
 
-/// Reads the entries after the key `after` that are in the `differing` buckets. The chunk ends with
-/// the entry that reaches `chunk_bytes`, or after [`EXAMINED_KEYS_MAX`] keys.
+/// Builds a repair chunk with the entries in the `differing` hash tree buckets, beginning after the
+/// key `after`. Stops once the chunk has `chunk_bytes` bytes, or [`EXAMINED_KEYS_MAX`] keys have
+/// been scanned.
 fn read_entries(
     store: &Store,
     differing: &DifferingBuckets,

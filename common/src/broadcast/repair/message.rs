@@ -28,7 +28,8 @@ pub enum RepairMessage {
     Chunk(RepairChunk),
     /// Reports that the requester still waits for this chunk. The donor answers with a `Status`.
     Poll(RepairChunkId),
-    /// The donor's answer to a `Poll`. It arrives after all chunks that the donor has sent before.
+    /// Answers a `Poll`, in which the repairing node asks about a late chunk. This answer never
+    /// overtakes a chunk, so the repairing node can tell whether the chunk was lost.
     Status {
         id: RepairChunkId,
         /// Whether the request is in the donor's queue. If not, the donor has already answered the
@@ -52,8 +53,8 @@ pub struct RepairChunkId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub id: RepairChunkId,
-    /// The buckets that differed in the previous chunk, each with the requester's hash. The donor
-    /// collects them during the session.
+    /// The hash tree buckets that the sender found to differ in the previous chunk, each with the
+    /// sender's own hash. The receiver collects these lists to know which entries to send later.
     pub differing: Vec<(Bucket, u64)>,
     pub query: RepairQuery,
 }
@@ -79,22 +80,26 @@ pub struct RepairChunk {
     pub content: RepairContent,
 }
 
-/// The answer to the [`RepairQuery`] of the same name. Empty branches and leaves are left out.
+/// The payload of a repair chunk. Each variant answers the [`RepairQuery`] variant of the same
+/// name. Hashes of empty branches and leaves of the hash tree are omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairContent {
     Branches {
-        /// How many writes of each node, itself included, the donor had heard of.
+        /// For each node, the sender included: how many of its writes the sender had received or
+        /// knew to be lost.
         heard: BTreeMap<NodeId, Heard>,
         hashes: Vec<(u8, u64)>,
     },
     Leaves {
-        /// The last of the requested branches that this chunk covers.
+        /// The chunk has the leaf hashes of the requested hash tree branches up to and including
+        /// this one. Later branches must be requested again.
         through: u8,
         hashes: Vec<(Bucket, u64)>,
     },
     Entries {
         entries: Vec<Write>,
-        /// The last key that the donor has examined; `None` if it has reached the end of its keys.
+        /// The key after which the next request for entries must continue; `None` if the sender has
+        /// scanned all its keys.
         continues_after: Option<Key>,
     },
 }

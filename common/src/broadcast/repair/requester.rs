@@ -11,7 +11,8 @@ use crate::identity::NodeId;
 use crate::time::Time;
 
 impl BroadcastReplica {
-    /// Compares or merges a chunk, and requests the next one. Spec: TMergeChunk.
+    /// Handles a chunk of an incremental repair: compares its hashes with this node's, or merges
+    /// its entries into the store. Then requests the next chunk, if any. Spec: TMergeChunk.
     pub(super) fn on_repair_chunk(
         &mut self,
         now: Time,
@@ -40,14 +41,16 @@ impl BroadcastReplica {
         }
     }
 
-    /// Polls the donor because the awaited chunk is late, or gives up on a donor that stays silent.
-    /// Repeating the request instead would make the donor send a second chunk while the first may
-    /// still be in flight.
+    /// Handles a late repair chunk: asks the donor (the peer that supplies the keys) whether the
+    /// request is still queued, or gives up if the donor stays silent.
+    ///
+    /// The request itself is not repeated, because the donor would then send a second chunk while
+    /// the first may still be in flight.
     pub(in crate::broadcast) fn poll_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         let Some(search) = &mut session.search else { return };
-        // The donor's writes count as signs of life, because on a slow link the chunk and the
-        // answers to polls may be queued behind many of them.
+        // Don't count this timeout against the peer if its writes are still arriving. On a slow
+        // link, the repair chunk and the answers to polls may be queued behind those writes.
         let writes = self.links.latest_write(session.donor);
         session.tries = if writes == session.donor_writes { session.tries + 1 } else { 0 };
         session.donor_writes = writes;

@@ -16,11 +16,13 @@ use crate::hash_tree::{Bucket, HashTree};
 #[derive(Debug)]
 pub(in crate::broadcast) struct DifferenceSearch {
     query: RepairQuery,
-    /// The buckets that differed in the previous chunk, each with the requester's hash.
+    /// The hash tree buckets that the previous chunk showed to differ, each with this node's hash.
+    /// The next request reports them to the peer.
     differing: Vec<(Bucket, u64)>,
     has_found_difference: bool,
     tree_at_request: HashTree,
-    /// Whether the donor was polled since the last request.
+    /// Whether this node has asked the peer about a late chunk (a `Poll`) since it last sent a
+    /// repair request.
     pub(super) has_polled: bool,
 }
 
@@ -29,7 +31,8 @@ pub(in crate::broadcast) struct DifferenceSearch {
 pub(super) enum SearchProgress {
     Continues,
     Complete,
-    /// The chunk does not answer the query, or does not advance it.
+    /// The peer's chunk does not match the repair request, or makes no progress. The repair from
+    /// this peer is abandoned.
     Stuck,
 }
 
@@ -55,7 +58,8 @@ impl DifferenceSearch {
         RepairRequest { id, differing: self.differing.clone(), query: self.query.clone() }
     }
 
-    /// Compares a chunk with the requester's current hash tree, and chooses the next query.
+    /// Advances the search for keys to repair: compares the peer's hashes in `content` with this
+    /// node's hash `tree`, and chooses what to request next.
     pub(super) fn advance(&mut self, content: &RepairContent, tree: &HashTree) -> SearchProgress {
         self.differing.clear();
         let trees = [tree, &self.tree_at_request];
@@ -95,8 +99,9 @@ impl DifferenceSearch {
         }
     }
 
-    /// Makes the leaves of `branches` the next query. If no branches are left, the search goes on
-    /// to the entries of the differing buckets, or is complete if none differ.
+    /// Chooses the next request of a repair. While `branches` of the hash tree are left to compare,
+    /// requests their leaf hashes. After that, requests the entries of the buckets that differ, or
+    /// ends the search if none do.
     fn continue_with(&mut self, branches: Vec<u8>) -> SearchProgress {
         if !branches.is_empty() {
             self.query = RepairQuery::Leaves(branches);

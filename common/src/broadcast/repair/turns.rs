@@ -22,13 +22,13 @@ use crate::time::Time;
 /// The initial and smallest target size of a repair chunk, in bytes. It takes 33 ms at 2 Mbit/s.
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
 
-/// The donor serves the next requester if the current one sends no poll for this many election
-/// timeouts.
+/// A node has only one repair chunk in flight, and the peer that waits for it polls regularly. If
+/// the polls stop for this many election timeouts, the node serves the next peer instead.
 const SILENT_TIMEOUTS_MAX: u32 = 2;
 
-/// The lowest rate at which a chunk must travel, in bytes per election timeout. A slower chunk is
-/// queued behind a backlog on its own link, so the donor serves the next requester, even if the
-/// current one keeps polling.
+/// The slowest acceptable delivery of a repair chunk, in bytes per election timeout. A slower chunk
+/// is stuck behind other traffic to its receiver. The sender then stops waiting and serves the next
+/// peer, even if the receiver still polls.
 const BYTES_PER_TIMEOUT_MIN: usize = 8 * 1024;
 
 /// The repair sessions that this node serves as a donor, and the queue of their requests.
@@ -40,8 +40,9 @@ pub(in crate::broadcast) struct RepairTurns {
     sessions: BTreeMap<NodeId, DonorSession>,
     queue: VecDeque<(NodeId, RepairQuery)>,
     in_flight: Option<ChunkInFlight>,
-    /// The `time_used` of the session that was served last. A new session starts from this value,
-    /// so that it gets no credit for the time before it began (start-time fair queueing).
+    /// The virtual time for start-time fair queueing of repairs: the `time_used` of the session
+    /// that was served last. A new session starts at this value, because starting at 0 would let it
+    /// starve the older sessions.
     served_time_used: Duration,
 }
 
@@ -52,8 +53,9 @@ struct DonorSession {
     chunk_size: ChunkSize,
     /// When the answer to `latest_request` was sent, and its size in bytes.
     sent: Option<(Time, usize)>,
-    /// The total time that the session's chunks were in flight, plus the value of
-    /// [`RepairTurns::served_time_used`] when the session began. The lowest is served next.
+    /// How long this repair session's chunks have been in flight in total, counted up from
+    /// [`RepairTurns::served_time_used`] at the session's start. For fairness, the session with the
+    /// lowest value is served next.
     time_used: Duration,
 }
 
@@ -62,7 +64,8 @@ struct ChunkInFlight {
     requester: NodeId,
     bytes: usize,
     sent_at: Time,
-    /// The time of the requester's last poll, or `sent_at` if there was none since.
+    /// When the peer last reported that it still waits for this chunk (a `Poll`). Starts as
+    /// `sent_at`.
     polled_at: Time,
 }
 
@@ -96,8 +99,8 @@ impl RepairTurns {
         self.sessions.is_empty()
     }
 
-    /// Queues a request, which also acknowledges the chunk that was in flight to its sender.
-    /// Outdated requests are ignored.
+    /// Queues a repair request of the peer `from`, unless the peer has already sent a later one.
+    /// The request also acknowledges the previous chunk that was sent to the peer.
     pub(super) fn enqueue(
         &mut self,
         now: Time,
@@ -113,8 +116,9 @@ impl RepairTurns {
         if id.chunk == 0 {
             self.sessions.insert(from, DonorSession::new(id, self.served_time_used));
         }
-        // Ignore a session whose first request is unknown: the donor would lack some of the buckets
-        // that differ.
+        // Ignore the request if this node has missed the start of the repair session. The earlier
+        // requests listed hash tree buckets that differ, and without them the repair would be
+        // incomplete.
         let session = self.sessions.get_mut(&from);
         let Some(session) = session.filter(|known| known.latest_request.session == id.session)
         else {
@@ -143,7 +147,8 @@ impl RepairTurns {
         session.is_some_and(|session| session.latest_request == id && session.sent.is_none())
     }
 
-    /// Removes the session of `requester`, unless its number is higher than `ended`.
+    /// Forgets the repair session of `requester`, which has reported the end of session number
+    /// `ended`. A newer session of that peer is kept.
     pub(super) fn end_session(&mut self, requester: NodeId, ended: u64) {
         let session = self.sessions.get(&requester);
         if session.is_some_and(|session| session.latest_request.session <= ended) {
@@ -172,8 +177,8 @@ impl RepairTurns {
         Some(chunk.polled_at.min(slowest_arrival) + silence)
     }
 
-    /// Stops waiting for the chunk in flight, and dequeues the request of the session that has used
-    /// the least time.
+    /// Dequeues the repair request to answer next, and stops waiting for the previous chunk. For
+    /// fairness, chooses the peer whose chunks have been in flight for the least total time.
     pub(super) fn take_next(&mut self) -> Option<RepairTurn> {
         self.in_flight = None;
         let time_used = |position: &usize| self.sessions[&self.queue[*position].0].time_used;

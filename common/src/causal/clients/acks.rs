@@ -27,8 +27,9 @@ const DOT_TEXT_BYTES: usize = 28;
 #[derive(Debug, Default)]
 pub(in crate::causal) struct AckWaiters {
     all: WaitingRequests<AckWaiter>,
-    /// The requests, grouped by their required `Acks` and their writer. Each group is in the order
-    /// of its writes, which is also the order in which its requests complete.
+    /// An index to find the requests that an acknowledgement completes. Requests with the same
+    /// `Acks` level and the same writer are adjacent and sorted by write, so they complete in this
+    /// order.
     by_write: BTreeSet<(Acks, Dot, RequestId)>,
 }
 
@@ -36,8 +37,8 @@ pub(in crate::causal) struct AckWaiters {
 #[derive(Debug)]
 struct AckWaiter {
     acks: Acks,
-    /// The write that must be acknowledged. It is another node's if the request is a retry of one
-    /// that the other node has executed.
+    /// The write that members must acknowledge. Usually this node made it, but a retried request
+    /// waits for the write of the node that first executed the request.
     dot: Dot,
     answer: ReplyAwaitingAcks,
 }
@@ -61,7 +62,8 @@ impl AckWaiters {
         })
     }
 
-    /// The distinct pairs of required `Acks` and writer among the waiting requests.
+    /// Iterates over the groups in `by_write`: each distinct pair of an acknowledgement level and a
+    /// writer for which a request waits.
     fn groups(&self) -> impl Iterator<Item = (Acks, NodeId)> + '_ {
         let group = |(acks, dot, _): &(Acks, Dot, RequestId)| (*acks, dot.node);
         std::iter::successors(self.by_write.first().map(group), move |(acks, node)| {
@@ -110,8 +112,9 @@ impl Causal {
             if let Some(dot) = dot {
                 seen.add(dot);
             }
-            // Without a new write, the reply only reports this node's state. So the client's later
-            // requests must wait for that state, whichever node serves them.
+            // The request wrote nothing new, so its reply depends on what this node has applied.
+            // Add this node's clock to the client's context, so that no node later shows the client
+            // an older state.
             if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
             }
@@ -158,7 +161,8 @@ impl Causal {
         self.members.iter().filter(move |(id, _)| has(id))
     }
 
-    /// The last write of `writer` that at least `members` members are known to have.
+    /// Returns the last write of `writer` that is known to be replicated on at least `members`
+    /// members. Its counter is 0 if there is none.
     fn last_replicated_write(&self, writer: NodeId, members: usize) -> Dot {
         let counter = |id: &NodeId| {
             if *id == self.config.node {
@@ -212,8 +216,8 @@ impl Causal {
             });
         }
         let names = dot.map_or_else(Vec::new, |dot| self.holder_names(dot));
-        // If everything that the reply reports is already synced, the reply need not wait for the
-        // sync of later writes.
+        // A reply normally waits for the pending fsync. It can skip the wait if this write and all
+        // writes in the client's context are already on disk.
         let clock = &self.durable.clock;
         let lamport = self.durable.lamport;
         let is_durable = dot.is_some_and(|dot| clock.contains(dot))
@@ -271,8 +275,8 @@ impl Causal {
     }
 }
 
-/// Formats the context for the reply to a write: the client's own context `seen`, or else all of
-/// `clock`.
+/// Formats the causal context (the writes that the client has seen) for the reply to a write. Uses
+/// `seen` if it is given, and otherwise this node's vector `clock`.
 fn context_of(seen: Option<Context>, clock: &VectorClock) -> String {
     let mut text = String::with_capacity(clock.len() * DOT_TEXT_BYTES);
     let written = match seen {

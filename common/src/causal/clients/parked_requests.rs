@@ -36,7 +36,8 @@ pub(in crate::causal) struct ParkedRequests {
 struct ParkedRequest {
     call: Call,
     deadline: Time,
-    /// A write that the client has seen and this node has not.
+    /// The write that this request waits for: the client has seen it, but this node has not applied
+    /// it yet.
     missing_write: Option<Dot>,
 }
 
@@ -59,8 +60,8 @@ impl ParkedRequests {
         Some(waiting)
     }
 
-    /// Marks the first parked write of `connection` as runnable, because the write before it has
-    /// ended. A request that still lacks a write of another node stays parked.
+    /// Called when a write request of `connection` has ended: marks the connection's next waiting
+    /// write as runnable, unless that one also waits for a write from another node.
     pub(super) fn wake(&mut self, connection: u64) {
         let mut all = self.all.of(connection);
         let next = all.find(|(_, waiting)| waiting.call.request.is_write());
@@ -69,7 +70,8 @@ impl ParkedRequests {
         self.runnable.extend(next);
     }
 
-    /// Marks the requests as runnable that waited for `dot` or for an earlier write of its writer.
+    /// Called when the write `dot` has been applied: wakes the requests that waited for it, or for
+    /// an earlier write of the same writer.
     pub(in crate::causal) fn note_applied(&mut self, dot: Dot) {
         let first = Dot { counter: 0, ..dot };
         let last = RequestId { connection: u64::MAX, sequence: u64::MAX };
@@ -139,20 +141,22 @@ impl Causal {
         }
     }
 
-    /// Finds a write in the request's context that this node has not applied yet.
+    /// Finds a write that the client has seen, but that this node has not applied yet. The request
+    /// must wait for it.
     fn first_missing_write(&self, call: &Call) -> Option<Dot> {
         let mut seen = call.request.context().into_iter().flat_map(Context::iter);
         seen.find(|dot| !self.clock.contains(*dot))
     }
 
-    /// Whether the request is a write that must wait for an earlier write of its connection.
+    /// Whether `call` is a write that must wait to keep its connection's writes in order: an
+    /// earlier write is still waiting, or a prefix deletion is still running.
     fn is_blocked(&self, id: RequestId, call: &Call) -> bool {
         call.request.is_write()
             && (self.parked.has_earlier_write(id) || self.deletions.has_connection(id.connection))
     }
 
-    /// While requests are parked, asks all peers for the writes that this node lacks, rather than
-    /// waiting for their writers to send them (read repair).
+    /// If any client request is waiting, asks all peers for the writes that this node lacks (read
+    /// repair). That can be faster than waiting for the original writers to send them.
     pub(in crate::causal) fn request_awaited_writes(&mut self, effects: &mut Effects) {
         if self.parked.len() > 0 {
             let to: Vec<_> = self.peers.keys().copied().collect();
@@ -160,7 +164,8 @@ impl Causal {
         }
     }
 
-    /// Executes parked requests that no longer have to wait, until the WAL record is full.
+    /// Executes the delayed client requests that no longer have to wait. Stops when the next WAL
+    /// record has no space for more writes.
     pub(in crate::causal) fn unpark(&mut self, now: Time, effects: &mut Effects) {
         while let Some(id) = self.parked.runnable.pop_first() {
             let Some(waiting) = self.parked.all.get(id) else { continue };
@@ -184,8 +189,8 @@ impl Causal {
         }
     }
 
-    /// Estimates the bytes that executing a request adds to the WAL at once. Reads count as 0, and
-    /// so do prefix deletions, which write later.
+    /// Estimates how many bytes executing `request` adds to the next WAL record. Returns 0 for a
+    /// read. Also returns 0 for a prefix deletion, because its writes are made later, in batches.
     pub(super) fn log_bytes(&self, request: &Request) -> usize {
         let Some(key) = request.key().filter(|_| request.is_write()) else { return 0 };
         let value_bytes = request.value().map_or(0, |value| value.as_bytes().len());
@@ -215,7 +220,8 @@ impl Causal {
 
     /// Fails the requests whose deadline has passed, and sets the timer for the next deadline.
     pub(in crate::causal) fn on_deadline(&mut self, now: Time, effects: &mut Effects) {
-        // An acknowledgement that arrives together with the deadline is still in time.
+        // Answer the acknowledged writes before expiring any, so that an acknowledgement that
+        // arrives right at the deadline still counts.
         self.answer_acknowledged(effects);
         self.expire_ack_waiters(now, effects);
         self.expire_parked(now, effects);

@@ -99,8 +99,9 @@ impl Causal {
         }
     }
 
-    /// Fails the prefix deletions whose deadline has passed. Called only while deletions can't make
-    /// progress: the disk is full, or an incoming state transfer can buffer no more writes.
+    /// Fails the prefix deletions whose deadline has passed. Called only while this node can't
+    /// write: either its disk is full, or an incoming state transfer has filled its buffer for
+    /// concurrent writes.
     pub(in crate::causal) fn expire_deletions(&mut self, now: Time, effects: &mut Effects) {
         let all = std::mem::take(&mut self.deletions.all).into_iter();
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
@@ -123,9 +124,11 @@ impl Causal {
         self.fail(deletion.request, failure, effects);
     }
 
-    /// Deletes the next batch of the oldest prefix deletion: as many keys as fit in the WAL record
-    /// and, on a full disk, in the disk's reserve. Returns `false` if no deletion is in progress,
-    /// or if the reserve has no space for the first key.
+    /// Deletes the next batch of keys for the oldest running prefix deletion. The batch must fit in
+    /// one WAL record and, if the disk is full, in the space reserved for deletions.
+    ///
+    /// Returns `false` if no deletion is running, or if not even one key fits in the reserved
+    /// space.
     pub(in crate::causal) fn continue_deletion(
         &mut self,
         now: Time,
@@ -133,8 +136,8 @@ impl Causal {
     ) -> bool {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return false };
         let keys = deletion.next_keys(self);
-        // `next_keys` returns one key more than a batch, which shows whether this batch is the
-        // last. The request's outcome must be stored with its last write.
+        // Find out in advance which write ends the deletion, because that write must carry the
+        // result for retries. `next_keys` returns one extra key if another batch follows.
         let mut is_done = keys.len() <= KEYS_MAX;
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
@@ -165,12 +168,14 @@ impl Causal {
             let CausalPrefixDeletion {
                 request, prefix, acks, deleted, context, last_write, ..
             } = deletion;
-            // If nothing was deleted and no key has the prefix, the request was in effect a read.
-            // Its reply then carries this node's whole clock as the context.
+            // If nothing was deleted and no key has the prefix, the client has in effect read that
+            // the prefix is empty. So drop the client's context: the reply then carries this node's
+            // vector clock, as for a read.
             let is_left = last_write.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
-            // A key may have been skipped because a later write had replaced its versions. The
-            // client must wait for such writes, or another node could still show it those versions.
+            // The deletion skips versions that a later write has already replaced. Add this node's
+            // clock to the client's context, so that a node which lacks that later write can't show
+            // the client those versions again.
             if let Some(context) = &mut context {
                 context.wait_for(&self.clock);
             }
@@ -191,7 +196,9 @@ impl Causal {
 }
 
 impl CausalPrefixDeletion {
-    /// The next `KEYS_MAX + 1` keys at most, each with the dots of its versions to delete.
+    /// Returns the next batch of keys for this prefix deletion, each with the ids (dots) of the
+    /// versions to delete. Returns up to `KEYS_MAX + 1` keys: the extra one shows that another
+    /// batch follows.
     fn next_keys(&self, causal: &Causal) -> Vec<(Key, Vec<Dot>)> {
         let keys = self.store.range(&self.prefix, self.last_key.as_ref());
         let of_mode = keys.filter(|(key, _)| causal.is_causal(key)).take(KEYS_MAX + 1);

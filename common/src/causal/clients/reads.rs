@@ -32,7 +32,8 @@ const CONFLICTS_MAX: usize = 1_000;
 /// `status` stops counting conflicts at this number, so that other work is not delayed.
 const COUNTED_CONFLICTS_MAX: usize = 10_000;
 
-/// If the concurrent versions (siblings) of a key exceed this size, clients can't add another.
+/// The limit for the total size of a key's concurrent versions (siblings), in bytes. Beyond it, a
+/// client's write that would add another sibling is refused.
 pub(super) const SIBLINGS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// The most bytes that the reply to a `get` needs for the value and the context, without siblings.
@@ -98,8 +99,9 @@ impl Causal {
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
     }
 
-    /// Answers a `get` without waiting for the next sync, with the revision and the context of the
-    /// state that is already synced.
+    /// Answers a `get` at once, without waiting for the pending fsync. The reply carries the
+    /// revision and the vector clock that are already on disk, so it reveals nothing that a crash
+    /// could undo.
     fn answer_from_disk(&self, id: RequestId, served: Served, get: Get, effects: &mut Effects) {
         let header = Header { revision: Some(self.durable.lamport), ..self.header(Some(served)) };
         let get = Get { context: Some(self.durable.clock.to_string()), ..get };
@@ -156,9 +158,9 @@ impl Causal {
         Conflicts { items, more: next.is_some(), next, context: Some(self.context()) }
     }
 
-    /// The keys from `start` on that have siblings for a client to resolve. Prefixes with another
-    /// resolver are skipped as a whole: they may hold many counters, whose versions differ but
-    /// never conflict.
+    /// Iterates over the keys from `start` on that have conflicting versions for a client to
+    /// resolve. Skips whole prefixes whose conflicts are resolved automatically: they may hold many
+    /// counters, which would be slow to check one by one.
     fn conflicting<'a>(&'a self, start: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
         let mut from = Bound::Included(start.to_owned());
         std::iter::from_fn(move || {
@@ -178,7 +180,8 @@ impl Causal {
         self.conflicting("").take(COUNTED_CONFLICTS_MAX).count() as u64
     }
 
-    /// The value that `resolver` shows to readers for a key's versions; `None` if there are none.
+    /// Combines a key's concurrent `versions` into the one value that readers see, by the conflict
+    /// rule `resolver`. Returns `None` if there are no versions.
     pub(in crate::causal) fn value_of(
         &self,
         resolver: Resolver,
@@ -193,7 +196,8 @@ impl Causal {
         self.modes.resolver_of(key.as_str()).unwrap_or_default()
     }
 
-    /// Sets the mode table, which raft mode holds at `revision`.
+    /// Updates this node's copy of the table that assigns each key prefix its consistency mode. The
+    /// table is stored in Raft, and `revision` is its revision there.
     pub fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
         if self.modes.digest() != modes.digest() {
             self.modes = modes.clone();
@@ -201,8 +205,8 @@ impl Causal {
         }
     }
 
-    /// Whether the mode table puts `key` in causal mode. The store may hold other keys too, from
-    /// writes that arrived before their mode was known.
+    /// Whether `key` is configured to use causal mode. Being in the causal store does not prove
+    /// that, because a write may arrive before this node knows the mode of its key.
     pub(super) fn is_causal(&self, key: &Key) -> bool {
         self.modes.mode_of(key.as_str()) == Mode::Causal
     }

@@ -61,8 +61,8 @@ impl Causal {
             !request.stores() && self.free_space.takes(needed_bytes as u64 + MAINTENANCE_BYTES);
         if self.free_space != FreeSpace::Free && !fits_reserve {
             let message = format!("the disk of {} is full", self.config.name);
-            // The hint says "on this node" because deletions made elsewhere may be stuck behind
-            // puts that don't fit on this disk.
+            // Advise deleting "on this node": a deletion made on another node may never be applied
+            // here, because it must follow earlier puts that don't fit on this disk.
             let hint = "delete keys on this node or free disk space; writes resume automatically";
             let lacking = now.since(self.last_free_space_at).max(self.disk_full_period.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));

@@ -24,7 +24,7 @@ pub(super) struct WriteRequest {
 pub(super) struct WriteOrigin<'a> {
     /// The id that the client gave the request, and the request's hash; only on its last write.
     pub(super) tag: Option<(Tag, u64)>,
-    /// The number of keys that the request has deleted, including by this write.
+    /// The number of keys that the client's request has deleted so far, counting this write.
     pub(super) deleted: u64,
     /// The writes that the client had seen, if it sent a context.
     pub(super) seen: Option<&'a Context>,
@@ -32,7 +32,8 @@ pub(super) struct WriteOrigin<'a> {
 }
 
 impl WriteRequest {
-    /// The origin for this request's only write, which deletes `deleted` keys.
+    /// Describes this request for the write that it causes, if it causes only one. `deleted` is the
+    /// number of keys that the write deletes.
     pub(super) fn origin(&self, deleted: u64) -> WriteOrigin<'_> {
         WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
     }

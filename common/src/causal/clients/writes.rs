@@ -40,10 +40,11 @@ struct KeyChange {
     key: Key,
     replaces: Vec<Dot>,
     value: Option<Value>,
-    /// How `replaces` was chosen, for the trace.
+    /// How the versions in `replaces` were chosen, such as all of them or those that the client has
+    /// seen. Used only for tracing.
     basis: Basis,
-    /// The key's creation revision and its number of writes, both taken from the replaced versions.
-    /// The revision is `None` if nothing is replaced.
+    /// The metadata inherited from the replaced versions: the revision that created the key (`None`
+    /// if nothing is replaced), and how often the key has been written.
     history: (Option<u64>, u64),
 }
 
@@ -60,8 +61,8 @@ impl KeyChange {
         let replaced = held.iter().filter(|version| is_replaced(version));
         let created = replaced.clone().map(|version| version.created).min();
         let writes = replaced.clone().map(|version| version.writes).max().unwrap_or(0);
-        // A key exceeds this limit only if many nodes wrote it while partitioned. Later writes then
-        // replace the remaining versions.
+        // One write replaces at most `REPLACES_MAX` versions, and leaves the rest to later writes.
+        // A key has more versions only if many nodes wrote it during a partition.
         let replaces = replaced.map(|version| version.dot).take(REPLACES_MAX).collect();
         Self { key, replaces, value, basis, history: (created, writes) }
     }
@@ -113,8 +114,9 @@ impl Causal {
         });
         match outcome {
             Ok(Some(done)) => {
-                // A removal that finds nothing is in effect a read, so its reply carries this
-                // node's whole clock as the context.
+                // A deletion that finds nothing tells the client that the key or element is absent,
+                // like a read. So drop the client's context: the reply then carries this node's
+                // vector clock.
                 let seen = write_request.seen.filter(|_| !finds_nothing);
                 self.answer_when_acknowledged(id, (acks, deadline), done, seen, effects);
             }
@@ -215,9 +217,9 @@ impl Causal {
         Ok(KeyChange::of(key.clone(), None, self.store.get(&key), Basis::Some, is_replaced))
     }
 
-    /// Adds `delta` to this node's share of a counter, a version that no other node increments. So
-    /// nothing is counted twice, and concurrent increments add up (a PN-counter: Shapiro et al.
-    /// 2011, §3.1.3).
+    /// Adds `delta` to the counter `key`. Each node keeps its own subtotal in a separate version of
+    /// the key, and readers see the sum. So concurrent increments add up, and none is counted twice
+    /// (a PN-counter: Shapiro et al. 2011, §3.1.3).
     fn incr(
         &mut self,
         now: Time,
@@ -286,8 +288,8 @@ impl Causal {
         self.write(now, change, origin, effects)
     }
 
-    /// Creates this node's next write and applies it; a flush then sends it to the members. Returns
-    /// the write's dot and revision. Spec: Write.
+    /// Turns `change` into a write of this node, and applies it locally. It is sent to the other
+    /// members later. Returns the write's id (dot) and revision. Spec: Write.
     fn write(
         &mut self,
         now: Time,

@@ -23,16 +23,18 @@ pub(in crate::causal) struct ClocksAtWalRecordEnd {
 #[derive(Debug)]
 pub(in crate::causal) struct WalRecordAwaitingFsync {
     clocks: ClocksAtWalRecordEnd,
-    /// The number of the last heartbeat that is held back until this record is synced.
+    /// Heartbeats up to this number may be sent only after this WAL record is synced, because they
+    /// acknowledge its writes.
     last_beat: u64,
     changes: WalRecordSideEffects,
 }
 
-/// The effects of a WAL record that a key's versions do not reveal. They decide whether a read must
-/// wait for the record's sync.
+/// Summarises a WAL record that is not synced yet, to decide whether a read must wait for its
+/// fsync. It holds what the versions of the key being read can't show, such as deletions.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct WalRecordSideEffects {
-    /// Whether any step is other than a put, and so may have removed a version without adding one.
+    /// Whether the WAL record has any change other than a put. Such a change may have removed a
+    /// key's version without leaving a trace in the store.
     removes: bool,
     /// The client connections that have made write requests for this record.
     pub(in crate::causal) writers: BTreeSet<u64>,
@@ -53,7 +55,8 @@ impl Causal {
         }
     }
 
-    /// Notes that all steps so far were handed to the disk in one record, and await their sync.
+    /// Notes that all changes so far were handed to the disk as one WAL record, whose fsync is now
+    /// pending.
     pub(super) fn begin_fsync(&mut self, changes: WalRecordSideEffects) {
         self.syncing = Some(WalRecordAwaitingFsync {
             clocks: self.current_clocks(),
@@ -72,7 +75,8 @@ impl Causal {
         self.trace(effects, |causal| CausalDetail::Sync { position: causal.durable.position });
     }
 
-    /// The disk sync that a message or a reply must wait for if it reveals the current state.
+    /// Returns the fsync that will make the current state durable: the next one, the running one,
+    /// or none. A message or reply that reveals this state must wait for that fsync.
     pub(crate) fn wait(&self) -> AwaitedSyncGroup {
         if !self.steps.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -86,9 +90,9 @@ impl Causal {
         (self.next_position() - 1, self.durable.position)
     }
 
-    /// Whether a read of `key` can skip the wait for pending syncs. That requires that no unsynced
-    /// step affects the key, comes from `connection`, or is in the client's context `seen`. Returns
-    /// `false` if no sync is pending.
+    /// Whether a read of `key` can be answered without waiting for a pending fsync. No unsynced
+    /// change may affect the key, come from the client's `connection`, or be among the writes that
+    /// the client has `seen`. Returns `false` if no fsync is pending.
     pub(in crate::causal) fn is_read_durable(
         &self,
         connection: u64,

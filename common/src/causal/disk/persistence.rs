@@ -18,13 +18,13 @@ use crate::time::{Time, millis};
 /// The counters that decide when causal mode takes its next snapshot.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct SnapshotSchedule {
-    /// The WAL position of the last step that the newest snapshot covers.
+    /// The WAL position up to which the newest snapshot includes all changes.
     pub(in crate::causal) position: u64,
     is_writing: bool,
     /// The bytes that causal mode has written to the WAL since it took its last snapshot.
     pub(super) written_bytes: u64,
-    /// The number of Raft snapshots since the last causal one. Both modes share the WAL, so Raft
-    /// can't free its space until causal mode takes a snapshot, too.
+    /// How many snapshots Raft has written since causal mode's last snapshot. Raft and causal mode
+    /// share one WAL, which can be truncated only after both have taken a snapshot.
     raft_snapshots_since: u32,
     /// Whether this process has written a causal snapshot since it started.
     has_written: bool,
@@ -35,15 +35,16 @@ pub(in crate::causal) struct SnapshotSchedule {
 pub(in crate::causal) struct UnsavedWalSteps {
     all: Vec<Step>,
     bytes: usize,
-    /// The record's timestamp ([`Record::log_ms`]), fixed when the first step needs it, so that all
-    /// steps of the record use the same.
+    /// The timestamp of the next WAL record ([`Record::log_ms`]). It is set on first use, so that
+    /// all changes in the record share one timestamp.
     log_ms: Option<u64>,
     pub(in crate::causal) changes: WalRecordSideEffects,
 }
 
-// A record can exceed `CAUSAL_COMMIT_BYTES` by three writes: one each of a new request, a prefix
-// deletion and a parked request. It can also exceed it by one chunk of a state transfer, which
-// takes at most a frame, and by the list of versions that the chunk removes.
+// Checks that the largest possible WAL record is within the limit. A record counts as full at
+// `CAUSAL_COMMIT_BYTES`, but may still get:
+// - three writes: from a new request, a prefix deletion and a request that had to wait;
+// - one chunk of a state transfer, and the list of versions that it removes (a frame each).
 const _: () = assert!(
     CAUSAL_COMMIT_BYTES + 3 * WRITE_BYTES_MAX + 2 * FRAME_BYTES_MAX <= CAUSAL_RECORD_BYTES_MAX
 );
@@ -88,8 +89,9 @@ impl Causal {
         }
         self.free_space = free_space;
         if free_space != FreeSpace::Free {
-            // Each snapshot contains the log of recent writes, so a shorter log saves disk space.
-            // Members that lack the dropped writes get a state transfer instead.
+            // Disk space is low, so shorten the log of writes kept for resending, which is part of
+            // each snapshot. Members that still lack the dropped writes get a state transfer
+            // instead.
             let before = self.log_bases_if_traced();
             self.log.shrink();
             self.trace_log(before, |behind| CausalDetail::Trim { behind }, effects);
@@ -100,24 +102,25 @@ impl Causal {
         self.has_deferred_work = true;
     }
 
-    /// The bytes to reserve for the next WAL record: its steps so far and, during a state transfer,
-    /// the list of versions that a chunk may remove.
+    /// The disk space to reserve for the next WAL record, in bytes: the size of the unsaved
+    /// changes. During a state transfer, adds room for the list of versions that the next chunk may
+    /// remove.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         let may_join = self.transfers.is_receiving() && self.store.keys() > 0;
         (self.steps.bytes + if may_join { JOIN_BYTES } else { 0 }) as u64
     }
 
-    /// Estimates the size of the next snapshot, in bytes. During a state transfer, the larger of
-    /// the live and the staged store counts.
+    /// Estimates the size of the next snapshot, in bytes. An incoming state transfer builds a
+    /// second store that will replace the live one, so the larger of the two counts.
     pub(crate) fn saved_bytes(&self) -> u64 {
         let staged = self.transfers.staged_store().map_or(0, Store::saved_bytes);
         let store = self.store.saved_bytes().max(staged);
         store + self.log.bytes() as u64 + self.sessions.bytes()
     }
 
-    /// Remembers the outcome of the request that caused `write`, so that a retry is recognised.
-    /// Another node's request is remembered only if the table of sessions has space, because
-    /// clients normally retry at the same node.
+    /// Stores the result of the client request that caused `write`, so that a retry is not executed
+    /// twice. If another node executed the request, the result is stored only if the table has
+    /// space, because clients normally retry at the same node.
     pub(in crate::causal) fn note_request(&mut self, now: Time, write: &Write) {
         let (begun, log_ms) = self.log_clock_at_start;
         let passed = millis(now.since(begun));
@@ -173,11 +176,11 @@ impl Causal {
         }
     }
 
-    /// Takes a snapshot if enough has changed since the last one, or if old causal records keep the
-    /// shared WAL from shrinking after Raft's snapshots.
+    /// Starts to write a snapshot of causal mode in the background, if one is due: either enough
+    /// has changed, or Raft can't truncate the shared WAL because of old causal records.
     ///
-    /// The snapshot shares its data with the live state, and is written in the background. None is
-    /// taken while this node receives a state transfer, because a snapshot can't hold staged keys.
+    /// The snapshot shares its data with the live state. None is taken during an incoming state
+    /// transfer, because a snapshot can't hold the partly merged keys.
     pub(in crate::causal) fn take_snapshot(&mut self, effects: &mut Effects) {
         let new_steps = self.position - self.snapshots.position;
         let is_passed =
@@ -210,16 +213,18 @@ impl Causal {
         }
     }
 
-    /// Counts a snapshot that Raft has written, which brings the next causal snapshot closer.
+    /// Counts a snapshot that Raft has written. After enough of them, causal mode takes a snapshot
+    /// too, so that the WAL that both share can be truncated.
     pub(in crate::causal) fn on_raft_snapshot_written(&mut self) {
-        // The count is lost at a restart, and a node may restart between any two snapshots. So
-        // until this process has written a causal snapshot, a single one of Raft makes it due.
+        // This count is not persistent, so frequent restarts could keep it from ever reaching
+        // `PASSED_MAX` and triggering a causal snapshot. So for the first causal snapshot after a
+        // start, one Raft snapshot is enough.
         self.snapshots.raft_snapshots_since +=
             if self.snapshots.has_written { 1 } else { PASSED_MAX };
     }
 
-    /// Handles a snapshot that did not fit on the disk, by making another one due. That one is of a
-    /// later state, which may be smaller.
+    /// Handles a snapshot that did not fit on the disk: schedules another attempt, by which time
+    /// the state may be smaller.
     pub(in crate::causal) fn on_snapshot_lacking(&mut self) {
         self.snapshots.is_writing = false;
         self.snapshots.raft_snapshots_since = PASSED_MAX;

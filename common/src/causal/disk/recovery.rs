@@ -37,21 +37,21 @@ pub enum RecoverError {
          is {expected}"
     )]
     Gap {
-        /// The position after which the next record begins.
+        /// The WAL position at which the records resume after the gap.
         found: u64,
-        /// The position that the snapshot and the earlier records reach.
+        /// The last WAL position that was recovered before the gap.
         expected: u64,
     },
     /// A step is impossible after the steps before it, such as a write out of order.
     #[error("record {position} of the causal log is inconsistent with the records before it")]
     Contradiction {
-        /// The position of the last step that could be replayed.
+        /// The WAL position of the last change that was replayed before the contradiction.
         position: u64,
     },
 }
 
-/// A state transfer that is being replayed from the WAL. If a crash interrupted the transfer, its
-/// last step is missing, and the staged keys are discarded.
+/// A state transfer from a peer that recovery is replaying from the WAL. If a crash interrupted the
+/// transfer, the WAL has no `EndSync` for it, and the keys merged so far are discarded.
 struct ReplayedTransfer {
     theirs: VectorClock,
     lamport: u64,
@@ -101,7 +101,7 @@ impl CausalLogReplay {
     /// (bootstraps) the cluster.
     pub(crate) fn finish(mut self, founds: bool) -> Causal {
         self.causal.ready |= founds && self.causal.position == 0;
-        // Everything so far was read from the disk.
+        // The recovered state came from the disk, so all of it is durable.
         self.causal.durable = self.causal.current_clocks();
         self.causal
     }

@@ -83,8 +83,9 @@ impl Causal {
         peer.last_beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
-        // With probes, a peer gets only some of this node's heartbeats, so their numbers can't show
-        // a one-way link. The prober detects such links instead.
+        // `note_heard` suspects a one-way link if the peer's confirmations lag behind `last_sent`.
+        // When heartbeats travel only with failure-detection probes, each peer gets just some of
+        // them, so 0 disables that check. The prober detects such links instead.
         let last_sent = if self.heartbeats.is_probing() { 0 } else { self.heartbeats.last_sent() };
         peer.note_heard(own, last_sent);
         peer.is_in_sync = is_equal && own.is_some_and(|own| self.heartbeats.is_announced_by(own));
@@ -118,8 +119,8 @@ impl Causal {
         }
     }
 
-    /// Whether the heartbeat of `peer` is late. It may be waiting for the peer's disk, so the
-    /// caller then counts other messages of the peer as heartbeats.
+    /// Whether the next heartbeat from `peer` is late. A slow disk can delay a live peer's
+    /// heartbeats, so the caller then accepts any message from the peer as a sign of life.
     pub(crate) fn is_beat_overdue(&self, now: Time, peer: NodeId) -> bool {
         self.heartbeats.detector(peer).is_some_and(|detector| detector.is_overdue(now))
     }

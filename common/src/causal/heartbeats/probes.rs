@@ -15,20 +15,23 @@ use crate::identity::NodeId;
 use crate::time::Time;
 
 impl Causal {
-    /// Stops the periodic heartbeats permanently; from now on they are sent only with probes.
+    /// Permanently stops sending heartbeats on a timer. From now on, they are sent only together
+    /// with the failure detector's probes and the answers to them.
     pub(crate) fn begin_probing(&mut self) {
         self.timers.cancel(CausalTimer::Beat);
         self.heartbeats.begin_probing();
     }
 
-    /// Returns a value that changes whenever peers need a new heartbeat: the next WAL position, and
-    /// whether the disk is full. The position covers every change of clock, keys and readiness.
+    /// Returns a fingerprint of the state that heartbeats report, to detect when peers need a new
+    /// one. It consists of the next WAL position, which advances with every change of clock, keys
+    /// or readiness, and of whether the disk is full.
     pub(crate) fn state(&self) -> (u64, bool) {
         (self.next_position(), self.free_space.is_full())
     }
 
-    /// Does the periodic work of a probing round. `silence` returns how long a connected peer has
-    /// been silent, as far as the prober counts that against the peer.
+    /// Runs failure detection and periodic maintenance once per round of probes, in place of the
+    /// heartbeat timer. `silence` returns how long the prober considers a connected peer to have
+    /// been unresponsive.
     pub(crate) fn on_round(
         &mut self,
         now: Time,
@@ -40,8 +43,8 @@ impl Causal {
         self.maintain(now, effects);
     }
 
-    /// Marks all peers as out of sync if this node's state has changed since the last call, so that
-    /// they get a new heartbeat.
+    /// If this node's clock, keys, readiness or disk status have changed since the last call, marks
+    /// all peers as needing a new heartbeat.
     pub(crate) fn note_state(&mut self) {
         if self.heartbeats.announce(self.state()) {
             for peer in self.peers.values_mut() {
@@ -50,21 +53,26 @@ impl Causal {
         }
     }
 
-    /// Whether this node and `peer` can do without heartbeats: the peer is in sync or disconnected,
-    /// is not suspected, and is not sending this node its state.
+    /// Whether heartbeats to `peer` can pause because there is nothing to report. All of these
+    /// hold:
+    ///
+    /// - The peer is disconnected, or is known to have the same state as this node.
+    /// - It is not suspected of having failed.
+    /// - This node is not receiving a state transfer from it.
     pub(crate) fn is_settled(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_none_or(|peer| peer.is_in_sync)
             && !self.is_suspected(peer)
             && self.transfers.donor() != Some(peer)
     }
 
-    /// Whether any client request is parked, usually because it needs writes that this node lacks.
+    /// Whether any client request is waiting to be executed, usually because this node lacks writes
+    /// that the client has seen.
     pub(crate) fn is_waiting(&self) -> bool {
         self.parked.len() > 0
     }
 
-    /// Whether this node needs a probing round at each interval: a client request is parked, or a
-    /// disconnected member is not suspected yet.
+    /// Whether failure detection must run at every heartbeat interval, without idling. That is so
+    /// while a client request is waiting, or while a member is disconnected but not yet suspected.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_waiting()
             || self.heartbeats.trusted_members().any(|id| !self.peers.contains_key(&id))
@@ -80,8 +88,9 @@ impl Causal {
         }
     }
 
-    /// Builds a heartbeat for one peer. To stay small, it lists as heard only that peer and the
-    /// nodes that have written, which is all that the peer needs.
+    /// Builds a heartbeat for the peer `to`. A heartbeat lists the nodes from which this node
+    /// receives messages. To keep it small, the list is limited to `to` and to nodes that have made
+    /// writes; the peer needs no others.
     pub(super) fn beat_for(&self, now: Time, to: NodeId) -> Message {
         let theirs = self.member_clocks.get(&to).into_iter().flat_map(VectorClock::iter);
         let writers = self.clock.iter().chain(theirs).map(|dot| dot.node);

@@ -17,19 +17,23 @@ pub(in crate::causal) struct Heartbeats {
     /// The number of the newest heartbeat that has left this node. A heartbeat acknowledges writes,
     /// so it leaves only once they are synced.
     last_sent: u64,
-    /// `None` while heartbeats go to all peers at each interval, rather than only with probes.
+    /// Set if heartbeats are sent only together with failure-detection probes; holds the state that
+    /// they report. `None` if they go to all peers at each interval.
     probing: Option<AnnouncedState>,
     detectors: BTreeMap<NodeId, Detector>,
     /// The members that did not hear this node when their connection ended.
     deaf_members: BTreeSet<NodeId>,
 }
 
-/// The node state that heartbeats announce while they are sent only with probes.
+/// The state that this node's heartbeats currently report, and since when. If heartbeats are sent
+/// only with probes, a peer that has confirmed this state needs no more of them.
 #[derive(Debug, Default)]
 struct AnnouncedState {
-    /// The node's next WAL position, and whether its disk is full. `None` until the first is noted.
+    /// A fingerprint of the node's state: its next WAL position, and whether its disk is full.
+    /// `None` until `announce` is first called.
     state: Option<(u64, bool)>,
-    /// The number of the first heartbeat that announces `state`.
+    /// The number of the first heartbeat that reports the current `state`. A peer that confirms
+    /// this or a later heartbeat is up to date.
     since_beat: u64,
 }
 
@@ -57,13 +61,15 @@ impl Heartbeats {
         self.probing = Some(AnnouncedState::default());
     }
 
-    /// Whether heartbeats are sent only with probes, rather than to all peers at each interval.
+    /// Whether heartbeats are sent only together with the failure detector's probes of single
+    /// peers, rather than to all peers at each interval.
     pub(in crate::causal) fn is_probing(&self) -> bool {
         self.probing.is_some()
     }
 
-    /// Records the node state that the next heartbeats announce. Returns whether the state is new,
-    /// which is tracked only while probing.
+    /// Records `state`, a fingerprint of what the next heartbeats will report, and returns whether
+    /// it has changed. Does nothing and returns `false` if heartbeats go to all peers at each
+    /// interval anyway.
     pub(super) fn announce(&mut self, state: (u64, bool)) -> bool {
         let Some(announced) = &mut self.probing else { return false };
         if announced.state == Some(state) {
@@ -73,8 +79,8 @@ impl Heartbeats {
         true
     }
 
-    /// Whether a peer that has received this node's heartbeat `number` knows the announced state.
-    /// Always `false` unless probing.
+    /// Whether this node's heartbeat `number` already reported the state last passed to
+    /// [`Self::announce`]. Always `false` if heartbeats go to all peers at each interval.
     pub(super) fn is_announced_by(&self, number: u64) -> bool {
         self.probing.as_ref().is_some_and(|announced| number >= announced.since_beat)
     }
@@ -91,15 +97,17 @@ impl Heartbeats {
     /// Records a sign of life from `peer`. Returns whether that ends a suspicion.
     pub(super) fn hear(&mut self, now: Time, peer: NodeId) -> bool {
         let Some(detector) = self.detectors.get_mut(&peer) else { return false };
-        // The gaps between probes would distort the detector's estimate of the interval. Only a
-        // suspected peer is probed at each interval.
+        // The failure detector learns the usual interval between heartbeats. With probing, only a
+        // suspected peer is contacted at each interval. So ignore the other peers here: their long
+        // gaps would distort the estimate.
         if self.probing.is_some() && !detector.is_suspected() {
             return false;
         }
         detector.hear(now) == Some(Transition::Trust)
     }
 
-    /// Gives the detector of each trusted peer the silence that the prober has measured, if any.
+    /// Tells each failure detector how long its peer has been unresponsive to probes, as given by
+    /// `silence`. Skips peers that are already suspected.
     pub(super) fn set_silences(&mut self, now: Time, silence: impl Fn(NodeId) -> Option<Duration>) {
         for (id, detector) in &mut self.detectors {
             if let Some(silence) = silence(*id).filter(|_| !detector.is_suspected()) {

@@ -143,8 +143,8 @@ impl Causal {
         if !self.transfers.admits_peer_writes() {
             return;
         }
-        // An earlier copy of this write may still be buffered, if there was no space to store it
-        // when its dependencies arrived.
+        // This write may be a resent duplicate of one that is still buffered because there was no
+        // space to store it. Remove the buffered copy before applying the write.
         self.delivery_buffer.remove(write.dot);
         self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
@@ -188,7 +188,8 @@ impl Causal {
         let changed = self.store.apply(&write);
         if self.is_watched {
             let resolver = self.resolver_of(&write.key);
-            // A put that readers can see is reported to watches even if the value stays the same.
+            // Notify watches if the key's visible value changes. Also notify them of a put that
+            // writes the same value again, unless a concurrent version hides that put.
             let is_shown =
                 changed.after.as_ref().is_some_and(|after| resolver.shows(after, write.dot));
             let value = |versions: Option<_>| self.value_of(resolver, versions);

@@ -19,12 +19,13 @@ pub(super) const FLIGHT_BYTES_MAX: u64 = 1024 * 1024;
 /// The longest pause between two resends of lost writes, in heartbeat intervals, before jitter.
 const BACKOFF_MAX: u32 = 64;
 
-/// For at most this many unconfirmed heartbeats, a node remembers which writes it had sent before
-/// each. Older heartbeats have arrived or are lost.
+/// To detect lost writes, a node remembers with each heartbeat which writes it had sent before,
+/// until the peer confirms that heartbeat. It keeps at most this many such entries per peer; older
+/// heartbeats have arrived or are lost.
 const UNCONFIRMED_BEATS_MAX: usize = 256;
 
-/// A peer counts as not hearing this node if it still confirms the same heartbeat after this many
-/// more were sent. With the default timeouts, that is noticed before the connection is closed.
+/// A link counts as one-way once this node has sent this many heartbeats without the peer
+/// confirming a newer one. With the default timeouts, this happens before the connection is closed.
 const DEAF_BEATS: u64 = 5;
 
 /// The state of the connection to one member. It starts afresh with each connection.
@@ -42,21 +43,25 @@ pub(in crate::causal) struct CausalPeer {
     pub(super) sent: BTreeMap<NodeId, u64>,
     /// The other nodes whose writes this node relays to the peer.
     pub(super) relays: BTreeSet<NodeId>,
-    /// For each other writer of which the peer lacks writes that this node has: the peer's counter
-    /// for that writer, and for how many heartbeats the counter has not advanced.
+    /// Tracks where the peer lags behind this node, to decide when to relay other nodes' writes.
+    /// Maps a writer to the counter of its last write that the peer has, and to the number of
+    /// heartbeats since that counter advanced.
     pub(super) lags: BTreeMap<NodeId, (u64, u32)>,
     pub(super) retry: ResendBackoff,
-    /// The heartbeats of this node that the peer has not confirmed: each one's number, and a copy
-    /// of `sent` from when it was sent.
+    /// The heartbeats that the peer has not confirmed yet, each as its number and the value of
+    /// `sent` at the time. If the peer confirms a heartbeat but lacks writes sent before it, those
+    /// writes were lost.
     unconfirmed_beats: VecDeque<(u64, BTreeMap<NodeId, u64>)>,
     /// The number of the last heartbeat received from the peer.
     pub(in crate::causal) last_beat: u64,
-    /// The nodes that the peer hears, according to its last heartbeat.
+    /// The nodes from which the peer receives messages, according to its last heartbeat.
     pub(in crate::causal) hears: Vec<NodeId>,
-    /// The nodes that the peer hears, each with the number of the last heartbeat it got from them.
+    /// For each node from which the peer receives messages, the number of the last heartbeat that
+    /// the peer got from that node.
     pub(in crate::causal) beats_heard: Vec<(NodeId, u64)>,
-    /// Two numbers of this node's heartbeats: the last one that the peer has confirmed, and the
-    /// last one that had been sent when that confirmation first arrived.
+    /// Used to detect a one-way link. Holds the number of the last heartbeat that the peer has
+    /// confirmed, and the number of this node's newest heartbeat when that confirmation first
+    /// arrived.
     heard: (u64, u64),
     /// Whether the peer's heartbeats show that it does not hear this node.
     is_deaf: bool,
@@ -76,8 +81,9 @@ pub(in crate::causal) struct CausalPeer {
     /// In how many consecutive heartbeats the peer has reported this node's vector clock, but a
     /// different hash of its keys.
     pub(in crate::causal) differing_beats: u32,
-    /// Whether both nodes are ready and have the same state, and the peer has confirmed a heartbeat
-    /// that says so. Used only with probes, where such a peer needs no further heartbeats.
+    /// Whether the peer needs no more heartbeats for now: both nodes are ready, have the same
+    /// writes and keys, and the peer has confirmed a heartbeat that says so. Used only if
+    /// heartbeats are sent with probes rather than periodically.
     pub(in crate::causal) is_in_sync: bool,
 }
 
@@ -120,9 +126,9 @@ impl CausalPeer {
         self.unacknowledged = 0;
         self.unacknowledged_bytes = 0;
         self.unconfirmed_beats.push_back((number, self.sent.clone()));
-        // On a slow link, heartbeats queue behind writes and state transfers, so the peer would not
-        // learn that this node has more writes. An acknowledgement also carries the clock, and
-        // overtakes that queue.
+        // On a slow link, heartbeats get stuck behind bulk data, so the peer does not learn that it
+        // lacks writes. In that case also send an acknowledgement: it carries this node's vector
+        // clock too, and is sent ahead of the bulk data.
         let is_late = self.unconfirmed_beats.len() as u64 > DEAF_BEATS;
         self.is_ack_urgent |= is_late && acked.is_some_and(|acked| !acked.covers(clock));
         if self.unconfirmed_beats.len() > UNCONFIRMED_BEATS_MAX {
@@ -130,8 +136,9 @@ impl CausalPeer {
         }
     }
 
-    /// Records a heartbeat in which the member reports `clock`. The writes in the first heartbeat
-    /// of a connection may be of any age, so those that no other member has are overdue at once.
+    /// Records a heartbeat in which the peer reports its vector `clock`. In the first heartbeat of
+    /// a connection, the age of the writes is unknown. So any that only this peer has count as
+    /// overdue for replication at once.
     pub(in crate::causal) fn note_beat_received(&mut self, clock: &VectorClock) {
         if !self.has_sent_beat {
             self.delayed_clock = DelayedClock::overdue(clock);
@@ -139,15 +146,17 @@ impl CausalPeer {
         self.has_sent_beat = true;
     }
 
-    /// Decides from the peer's heartbeat whether the peer hears this node. `number` is the last
-    /// heartbeat of this node that the peer confirms, or `None` if the peer suspects this node.
-    /// `sent` is the last heartbeat that this node has sent.
+    /// Detects a one-way link: updates `is_deaf` when a heartbeat from the peer arrives.
+    ///
+    /// `number` is the last of this node's heartbeats that the peer confirms, or `None` if the peer
+    /// suspects this node. `sent` is the number of the last heartbeat that this node has sent.
     pub(in crate::causal) fn note_heard(&mut self, number: Option<u64>, sent: u64) {
         if let Some(number) = number.filter(|number| *number != self.heard.0 || self.heard.1 == 0) {
             self.heard = (number, sent);
         }
-        // Count this node's heartbeats, not the peer's: after this node has paused, many of the
-        // peer's arrive at once.
+        // Measure the time without a new confirmation in heartbeats sent, not in heartbeats
+        // received. After this node has paused, many old heartbeats of the peer arrive at once, and
+        // would cause a false alarm.
         self.is_deaf = number.is_none() || sent >= self.heard.1 + DEAF_BEATS;
     }
 

@@ -42,17 +42,18 @@ const LARGE_BYTES: usize = 1024 * 1024;
 // A message of several writes is no larger than the largest single write, which fits in a frame.
 const _: () = assert!(LARGE_BYTES <= WRITE_BYTES_MAX);
 
-/// The most own writes that this node's disk can plausibly have lost. A peer's clock that is
-/// further ahead for this node's writes is ignored.
+/// A peer may know more of this node's writes than this node does, if this node's disk has lost
+/// some. A vector clock that claims more than this many extra writes is taken to be faulty, and is
+/// ignored.
 const LOST_WRITES_MAX: u64 = 1 << 40;
 
 /// After this many heartbeats in which a peer makes no progress on another node's writes, this node
 /// relays those writes, even though the peer hears their writer.
 const RELAY_BEATS: u32 = 3;
 
-/// If a peer lacks at most this many bytes of a writer's writes, they are relayed after
-/// [`RELAY_BEATS`] even if they may still be in transit. That costs little, and the writer's link
-/// may be dead.
+/// A node avoids relaying writes that may still be in transit from their writer. But if a peer
+/// lacks at most this many bytes, they are relayed after [`RELAY_BEATS`] heartbeats anyway: that
+/// costs little, and the writer's link may be dead.
 const EAGER_RELAY_BYTES_MAX: u64 = 8 * 1024;
 
 /// The least time between two notifications that a peer needs a state transfer.
@@ -88,8 +89,8 @@ impl Causal {
         let before = peer.sent.keys().map(|node| known.get(*node)).sum::<u64>();
         let mut has_progressed = false;
         if !known.covers(&clock) {
-            // The peer has advanced. If it still needs a state transfer, notify it again without
-            // delay.
+            // The peer has acknowledged new writes. Reset the rate limit for `Behind` messages, so
+            // that the peer is told at once if it still needs a state transfer.
             peer.behind_sent_at = None;
             self.are_acks_due = true;
             has_progressed = true;
@@ -107,9 +108,9 @@ impl Causal {
         }
     }
 
-    /// Schedules a resend of the writes that `member` lacks although it has confirmed the later
-    /// heartbeat `number`. Writes that may only be slow are not resent, because they would fill a
-    /// slow link.
+    /// Schedules a resend of lost writes to `member`, which has confirmed heartbeat `number`. A
+    /// write is lost if it was sent before that heartbeat and the member still lacks it. Later
+    /// writes may still be in transit, and resending them would clog a slow link.
     pub(in crate::causal) fn resend_lost_writes(&mut self, now: Time, member: NodeId, number: u64) {
         let known = self.member_clocks.entry(member).or_default();
         let Some(peer) = self.peers.get_mut(&member) else { return };
@@ -152,11 +153,12 @@ impl Causal {
         self.clock.iter().filter(move |dot| others(dot) && lacks(dot)).map(|dot| dot.node)
     }
 
-    /// Decides, after a heartbeat of `member`, whose writes this node relays to it.
+    /// Called for each heartbeat of `member`: decides which other nodes' writes this node relays to
+    /// it. Relaying begins if the writer is unreachable, or the member stops making progress.
     ///
-    /// `before` lists the heartbeats that the member had confirmed in its previous heartbeat.
-    /// `is_overtaken` says that a newer acknowledgement arrived before this heartbeat. Such late
-    /// heartbeats come in bursts, so they do not count as time without progress.
+    /// `before` is the `hears` list of the member's previous heartbeat. `is_overtaken` means that
+    /// this heartbeat is older than an acknowledgement already received. Such delayed heartbeats
+    /// arrive in bursts, so they don't count as time without progress.
     pub(in crate::causal) fn choose_relays(
         &mut self,
         member: NodeId,
@@ -178,15 +180,16 @@ impl Causal {
             *beats =
                 if *had == has { *beats + u32::from(!is_under_way && !is_overtaken) } else { 0 };
             *had = has;
-            // A member lacks its own writes only if its disk has lost them. It counts as hearing
-            // itself, so those writes are relayed only after `RELAY_BEATS`.
+            // Relay at once if this node or the member can't reach the writer, and otherwise after
+            // `RELAY_BEATS` heartbeats without progress. A member whose disk has lost its own
+            // writes is itself the writer, and counts as reachable.
             let is_heard =
                 writer == member || (heard.contains(&writer) && peer.hears.contains(&writer));
             if !is_heard || *beats >= RELAY_BEATS {
                 peer.relays.insert(writer);
             } else if *beats == 0 {
-                // Stop relaying: the member is making progress, from the writer or from earlier
-                // relays.
+                // The member is receiving this writer's writes again, either directly or from
+                // earlier relaying. So stop relaying them.
                 peer.relays.remove(&writer);
             }
         }
@@ -231,8 +234,8 @@ impl Causal {
         members.iter().all(|id| acked(id) >= sent)
     }
 
-    /// The bytes left in the send window for the writes of `writer` to `member`, which has been
-    /// sent those up to the counter `sent`.
+    /// How many more bytes of `writer`'s writes may be sent to `member` before it must acknowledge
+    /// some. `sent` is the counter of the last such write that was sent.
     fn window_bytes(&self, member: NodeId, writer: NodeId, sent: u64) -> u64 {
         let acked = self.member_clocks.get(&member).map_or(0, |known| known.get(writer));
         FLIGHT_BYTES_MAX.saturating_sub(self.log.bytes_between(writer, acked, sent))

@@ -18,20 +18,24 @@ use crate::time::Time;
 /// A write that no other member has after this long is overdue. A healthy link is much faster.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
-/// The least time between two samples of a vector clock, so that about twenty are kept at most.
+/// The least time between two samples in a [`DelayedClock`]. Samples are kept for
+/// [`OVERDUE_AFTER`], so this limits them to about twenty.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Remembers a member's vector clock as it was [`OVERDUE_AFTER`] ago.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct DelayedClock {
-    /// The newest sample that was at least [`OVERDUE_AFTER`] old at the last call of `sample`.
+    /// The member's vector clock from at least [`OVERDUE_AFTER`] ago, so its writes should be
+    /// replicated by now. Updated by `sample`.
     overdue: VectorClock,
-    /// The samples that are newer than `overdue`, each with its time, the oldest first.
+    /// The member's recent vector clocks, each with the time when it was recorded, the oldest
+    /// first. Each one replaces `overdue` once it is [`OVERDUE_AFTER`] old.
     samples: VecDeque<(Time, VectorClock)>,
 }
 
 impl DelayedClock {
-    /// Starts with all writes of `clock` counted as older than [`OVERDUE_AFTER`].
+    /// Creates a history in which all writes in `clock` already count as old enough that they
+    /// should have been replicated ([`OVERDUE_AFTER`]).
     pub(super) fn overdue(clock: &VectorClock) -> Self {
         Self { overdue: clock.clone(), samples: VecDeque::new() }
     }
@@ -68,12 +72,12 @@ impl Causal {
         self.removed_by = Some(member);
     }
 
-    /// An upper bound for the writes that are lost because this node was removed. Only writers for
-    /// which `counts` is true are considered.
+    /// Returns an upper bound for the number of writes that the cluster loses because this node was
+    /// removed. Considers only writers for which `counts` is true.
     ///
-    /// If a member has reported the removal, only the writes that it lacks count: it is still in
-    /// the cluster, or will report its own losses. Other members may have been removed too, such as
-    /// all of one site, so their copies are not relied on.
+    /// If a member has told this node of its removal, counts the writes that this member lacks.
+    /// That member is still in the cluster, or will report its own losses. Copies on other members
+    /// are not relied on, because a whole site may have been removed.
     pub(crate) fn writes_lost_by_removal(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
         let missing_at = |member| {
             let dots = self.clock.iter().filter(|dot| counts(dot.node));
@@ -92,9 +96,11 @@ impl Causal {
         clock.map_or(0, |clock| self.count_unsent(member, clock, |_| true))
     }
 
-    /// Counts the writes that removing `member` would put at risk. Unlike [`Self::overdue_writes`],
-    /// this ignores copies on disconnected members: such a member may be removed next, and its
-    /// unsent writes would not prevent that.
+    /// Counts the writes that removing `member` could lose: they should have been replicated by
+    /// now, but neither this node nor another connected member has a copy.
+    ///
+    /// Unlike [`Self::overdue_writes`], this ignores copies on disconnected members. Such a member
+    /// could be removed next, and this check can't protect the writes of a disconnected member.
     pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
         let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
         self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))
@@ -117,8 +123,9 @@ impl Causal {
         all.filter(|(_, writes)| *writes > 0)
     }
 
-    /// Counts the writes in `clock` that no member but `holder` is known to have. Only members for
-    /// which `counts` is true are considered; if there are none, as in a cluster of one, returns 0.
+    /// Counts the writes in `clock` of which `holder` has the only known copy. Looks for copies
+    /// only on members for which `counts` is true. Returns 0 if there is no such other member, as
+    /// in a cluster of one.
     fn count_unsent(
         &self,
         holder: NodeId,
@@ -136,8 +143,8 @@ impl Causal {
         clock.iter().map(unsent).sum()
     }
 
-    /// The counter up to which `member` is known to have the writes of `dot`'s writer. The writer
-    /// itself is assumed to have them up to `dot`.
+    /// Returns how many writes of the node `dot.node` are known to be on `member`. If `member` is
+    /// that node itself, it is assumed to have its own writes up to `dot`.
     fn held_by(&self, member: NodeId, dot: Dot) -> u64 {
         if member == self.config.node {
             self.clock.get(dot.node)

@@ -70,8 +70,9 @@ impl Causal {
         effects.send(from, Message::SyncChunk(pinned.chunk(after)));
     }
 
-    /// Returns the snapshot that is pinned for a session, and marks it as used. If there is none,
-    /// sends a refusal to the peer.
+    /// Returns the snapshot from which this node serves the state transfer `session` of the peer
+    /// `from`, and resets the snapshot's idle time. If there is no such snapshot, sends the peer a
+    /// refusal.
     fn pinned_or_refuse(
         &mut self,
         now: Time,

@@ -18,7 +18,8 @@ const RETRY_HEARTBEATS: u32 = 5;
 /// A transfer is abandoned after this many election timeouts without progress.
 const STALL_TIMEOUTS_MAX: u32 = 60;
 
-/// The most differing keys that the dry run of a repair lists; further ones are only counted.
+/// The most keys that the reply to a dry run of `sync` lists as different from the peer's. Further
+/// ones are only counted.
 const DIFFERING_MAX: usize = 1_000;
 
 /// A state transfer from a peer, the donor, to this node. One request is outstanding at a time.
@@ -35,7 +36,8 @@ pub(super) struct IncomingTransfer {
     retry_at: Time,
     /// How long to wait for an answer before a request is repeated.
     retry_timeout: Duration,
-    /// The merge of both nodes' keys so far; `None` until the donor has answered.
+    /// A working copy of this node's keys, into which the peer's chunks are merged. `None` until
+    /// the peer has first answered.
     staged: Option<Box<StagedTransferState>>,
     /// `None` if the node began the transfer by itself.
     manual: Option<ManualRepair>,
@@ -49,7 +51,8 @@ pub(super) struct ManualRepair {
     prefix: String,
     dry_run: bool,
     changed_count: u64,
-    /// The first [`DIFFERING_MAX`] keys that the transfer changes.
+    /// The keys that differ from the peer's, to list in the reply to a dry run. At most
+    /// [`DIFFERING_MAX`] are kept.
     differing: Vec<Key>,
 }
 
@@ -95,9 +98,11 @@ impl IncomingTransfer {
         self.request.clone()
     }
 
-    /// Replaces the answered request by the next one, and adapts the retry timeout to the round
-    /// trip. The round trip of a repeated request is ambiguous, so the increased timeout then stays
-    /// (Karn, Partridge 1987).
+    /// Records that the peer has answered, and that `request` is the transfer's next request.
+    /// Adapts the retry timeout to the measured round trip.
+    ///
+    /// If the answered request had been repeated, it is unknown which copy was answered, so the
+    /// timeout is left as it is (Karn's algorithm: Karn, Partridge 1987).
     pub(super) fn advance(&mut self, now: Time, request: Message, config: &Config) {
         if !self.is_repeated {
             let timeout_min = config.heartbeat_interval * RETRY_HEARTBEATS;

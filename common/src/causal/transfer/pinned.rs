@@ -27,16 +27,19 @@ pub(super) struct PinnedSnapshot {
     clock: VectorClock,
     lamport: u64,
     store: Store,
-    /// The buckets of the hash tree whose keys the receiver has requested.
+    /// The hash tree buckets that the receiver of the state transfer has requested. Only keys in
+    /// these buckets are sent.
     buckets: BucketSet,
     last_used_at: Time,
-    /// The number of the donor's last heartbeat before its last answer to the receiver.
+    /// The number of the last heartbeat that this node created before its latest answer in the
+    /// transfer. Until the receiver confirms a later heartbeat, that answer may still be in
+    /// transit.
     beat_before_answer: u64,
 }
 
 impl PinnedSnapshot {
-    /// Pins `store` with its vector clock and Lamport clock. `last_beat` is the number of the
-    /// donor's newest heartbeat.
+    /// Keeps `store` and its vector and Lamport clocks as the snapshot from which one state
+    /// transfer is served. `last_beat` is the number of this node's newest heartbeat.
     pub(super) fn new(
         now: Time,
         session: u64,
@@ -60,15 +63,16 @@ impl PinnedSnapshot {
         self.session
     }
 
-    /// Records a request of the receiver, which is answered after the heartbeat `last_beat`.
+    /// Resets the snapshot's idle time, because the receiver has sent a request. `last_beat` is the
+    /// number of this node's newest heartbeat, which precedes the answer on the link.
     pub(super) fn note_request(&mut self, now: Time, last_beat: u64) {
         self.last_used_at = now;
         self.beat_before_answer = last_beat;
     }
 
-    /// Records that the receiver has got the donor's heartbeats up to `beat`. If none of them was
-    /// sent after the last answer, that answer may still be in transit, so the receiver does not
-    /// count as idle.
+    /// Keeps the snapshot from expiring on a slow link. `beat` is the last of this node's
+    /// heartbeats that the receiver has confirmed. If it was sent before this node's latest answer,
+    /// that answer may still be in transit, so the idle time is reset.
     pub(super) fn note_beat_confirmed(&mut self, now: Time, beat: u64) {
         if beat <= self.beat_before_answer {
             self.last_used_at = now;
@@ -101,7 +105,8 @@ impl PinnedSnapshot {
         self.buckets = buckets;
     }
 
-    /// Builds the next chunk: the versions in the selected buckets that follow the cursor `after`.
+    /// Builds the next chunk of a state transfer: the versions after the cursor `after`, limited to
+    /// the hash tree buckets that the receiver has requested.
     pub(super) fn chunk(&self, after: Option<Cursor>) -> SyncChunk {
         let mut entries = Vec::new();
         let mut bytes = 0;

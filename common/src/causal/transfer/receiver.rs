@@ -248,7 +248,9 @@ impl Causal {
         }
     }
 
-    /// Extends the timeouts of a transfer from `peer`, while a long message from it is arriving.
+    /// Called while a large message from `peer` is still arriving. If this node is receiving a
+    /// state transfer from that peer, postpones the transfer's timeouts, because the next chunk may
+    /// be that message or be queued behind it.
     pub(in crate::causal) fn await_transfer_from(&mut self, now: Time, peer: NodeId) {
         let Some(transfer) = self.transfers.incoming_mut() else { return };
         if transfer.donor() == peer {
@@ -284,8 +286,9 @@ impl Causal {
         }
     }
 
-    /// Makes this node ready if all members are connected, none is ready, and this node has the
-    /// lowest id. No member can be a donor then, because any that was ready has lost its disk.
+    /// Breaks the deadlock in which every member waits for a state transfer from another. If all
+    /// members are connected and none is ready, the one with the lowest id becomes ready. There is
+    /// no state to fetch then, because any member that was ready has lost its disk.
     pub(in crate::causal) fn become_ready_if_no_donor(&mut self, effects: &mut Effects) {
         let own = self.config.node;
         let is_unready =

@@ -12,16 +12,18 @@ use crate::clock::VectorClock;
 use crate::key::Key;
 use crate::sizes::DOT_BYTES;
 
-/// The most versions of this node that are merged for one chunk, so that other work is not delayed.
+/// The most local versions that are compared with one chunk of a state transfer, so that merging
+/// the chunk does not delay other work.
 const JOIN_VERSIONS: usize = 10_000;
 
-/// The limit for the bytes that the versions removed by one chunk take in a WAL record.
+/// Merging a chunk of a state transfer may remove local versions, which the WAL record must list.
+/// This limits the size of that list, in bytes.
 pub(in crate::causal) const JOIN_BYTES: usize = 1024 * 1024;
 
 /// A copy of this node's keys, into which the donor's versions are merged chunk by chunk.
 #[derive(Debug)]
 pub(super) struct StagedTransferState {
-    /// This node's vector clock when staging began.
+    /// This node's vector clock at the moment when its keys were copied for the state transfer.
     ours: VectorClock,
     /// The vector clock of the donor's snapshot.
     theirs: VectorClock,
@@ -30,9 +32,10 @@ pub(super) struct StagedTransferState {
     /// The buckets of the hash tree in which the two nodes differ; empty until they are known.
     buckets: BucketSet,
     store: Store,
-    /// The position up to which all versions are merged; `None` before the first chunk.
+    /// The last version that the state transfer has covered so far; `None` before the first chunk.
     cursor: Option<Cursor>,
-    /// The writes that this node has applied since staging began, and the donor has not seen.
+    /// The writes that this node has applied during the state transfer and that the peer's snapshot
+    /// lacks. They are applied to the merged keys when the transfer ends.
     interim_writes: Vec<Arc<Write>>,
     interim_bytes: usize,
     /// The keys that the merge has changed, in order.
@@ -53,15 +56,16 @@ pub(super) struct MergedState {
 /// The result of merging a chunk.
 pub(super) struct MergedTransferChunk {
     pub(super) patch: Patch,
-    /// The keys that this chunk has changed, except one that the previous chunk changed already.
+    /// The keys that merging this chunk has changed. A key whose versions span two chunks is listed
+    /// only the first time that it changes.
     pub(super) changed: Vec<Key>,
     /// Whether the merge is complete.
     pub(super) done: bool,
 }
 
 impl StagedTransferState {
-    /// Begins a merge from this node's vector clock and store, and the donor's vector clock and
-    /// Lamport clock.
+    /// Begins the merge for a state transfer. `ours` and `store` are this node's vector clock and a
+    /// copy of its keys. `theirs` and `lamport` are the sending peer's vector and Lamport clocks.
     pub(super) fn begin(
         (ours, store): (VectorClock, Store),
         (theirs, lamport): (VectorClock, u64),
@@ -91,7 +95,8 @@ impl StagedTransferState {
         self.interim_bytes
     }
 
-    /// Keeps a write that was applied to the live state, unless the donor's snapshot includes it.
+    /// Remembers a write that this node has applied during the state transfer, to apply it to the
+    /// merged keys at the end. Skips a write that the peer's snapshot already includes.
     pub(super) fn keep_interim_write(&mut self, write: &Arc<Write>) {
         if !self.theirs.contains(write.dot) {
             self.interim_bytes += write.weight();
@@ -99,8 +104,9 @@ impl StagedTransferState {
         }
     }
 
-    /// Selects and returns the buckets whose hashes differ from the donor's `leaves`. `None` if
-    /// buckets were selected before, which means that the message is a duplicate.
+    /// Compares the peer's hash tree `leaves` with this node's, and stores and returns the buckets
+    /// that differ, which the transfer must fetch. Returns `None` for a duplicate message: buckets
+    /// have already been selected.
     pub(super) fn select_differing_buckets(
         &mut self,
         leaves: &[(u8, Vec<u64>)],
@@ -121,8 +127,9 @@ impl StagedTransferState {
         MergedState { store, donor_clock: theirs, donor_lamport: lamport, interim_writes, changed }
     }
 
-    /// Merges the chunk that follows the cursor, and advances the cursor. Returns `None` for an
-    /// invalid chunk: one that makes no progress, or has versions outside its range.
+    /// Merges the next chunk of a state transfer into the working copy of the keys. Returns `None`
+    /// if the chunk is invalid: it does not advance the cursor, or has versions outside the range
+    /// that it claims to cover.
     pub(super) fn merge_chunk(&mut self, chunk: SyncChunk) -> Option<MergedTransferChunk> {
         let SyncChunk { mut entries, mut last, .. } = chunk;
         let has_moved = last.is_none() || last > self.cursor;
@@ -137,8 +144,8 @@ impl StagedTransferState {
             return None;
         }
         if let Some(limit) = self.step_limit(last.as_ref()) {
-            // This node has too many versions in the chunk's range. Merge only up to `limit`, and
-            // request the rest again.
+            // The chunk's key range holds too many local versions to merge at once. Merge only up
+            // to `limit`; the next request fetches the rest again.
             entries.retain(|(key, version)| limit.reaches(key, version));
             last = Some(limit);
         }
@@ -152,14 +159,16 @@ impl StagedTransferState {
         Some(MergedTransferChunk { patch, changed, done })
     }
 
-    /// This node's versions after the cursor and up to `last`, or to the end if `last` is `None`.
+    /// Iterates over the local versions that the state transfer has not merged yet, up to `last`,
+    /// or to the end if `last` is `None`.
     fn unmerged(&self, last: Option<&Cursor>) -> impl Iterator<Item = (&Key, &Version)> {
         let held = self.store.behind(self.cursor.as_ref());
         held.take_while(move |(key, version)| last.is_none_or(|last| last.reaches(key, version)))
     }
 
-    /// The position at which to stop merging if this node has too many versions up to `last`;
-    /// `None` if they can all be merged at once.
+    /// Limits the work of merging a chunk that ends at `last`. Returns the cursor at which the
+    /// local versions reach [`JOIN_VERSIONS`] or [`JOIN_BYTES`], or `None` if the whole chunk can
+    /// be merged at once.
     fn step_limit(&self, last: Option<&Cursor>) -> Option<Cursor> {
         let mut bytes = 0;
         let is_enough = |(count, (key, _)): &(usize, (&Key, &Version))| {
@@ -170,11 +179,12 @@ impl StagedTransferState {
         found.map(|(_, (key, version))| Cursor::of(key, version))
     }
 
-    /// Computes the patch that merges the donor's `entries` with this node's versions up to `last`,
-    /// in the buckets that differ.
+    /// Computes the changes that merge one chunk of the peer's versions, `entries`, into this
+    /// node's keys. The chunk ends at `last`, and covers only the hash tree buckets that differ.
     fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Cursor>) -> Patch {
-        // If both nodes have the same clock, a version that only one has was lost by the other, not
-        // replaced. Joining with empty clocks keeps the versions of both.
+        // Normally, a version that a node has seen but no longer holds was replaced, and the merge
+        // drops it. But with equal clocks both nodes have applied the same writes, so a missing
+        // version means data loss. Passing empty clocks makes the merge keep it.
         let nothing = VectorClock::default();
         let is_same = self.ours == self.theirs;
         let (ours, theirs) =

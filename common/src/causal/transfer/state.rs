@@ -33,12 +33,14 @@ pub(in crate::causal) struct Transfers {
     changed_keys: Vec<Key>,
     /// For each peer that fetches this node's state, the snapshot that the peer is served from.
     pinned: BTreeMap<NodeId, PinnedSnapshot>,
-    /// For each peer, the last session that the peer has requested on its current connection.
+    /// For each peer, the number of the last state transfer that it has requested on its current
+    /// connection. Used to recognise outdated requests.
     peer_sessions: BTreeMap<NodeId, u64>,
 }
 
 impl Transfers {
-    /// Starts without transfers. This node's sessions are numbered on from `last_session`.
+    /// Creates the state with no transfer running. The first transfer that this node requests gets
+    /// the session number after `last_session`.
     pub(in crate::causal) fn new(last_session: u64) -> Self {
         Self {
             incoming: None,
@@ -85,7 +87,8 @@ impl Transfers {
         self.incoming.as_ref().map(IncomingTransfer::donor)
     }
 
-    /// The keys that the incoming transfer has merged so far; `None` until a donor has answered.
+    /// The working copy of the keys into which an incoming state transfer is merged. `None` if no
+    /// transfer is running, or the peer has not answered yet.
     pub(in crate::causal) fn staged_store(&self) -> Option<&Store> {
         self.staged().map(StagedTransferState::store)
     }
@@ -94,22 +97,24 @@ impl Transfers {
         self.incoming.as_ref()?.staged()
     }
 
-    /// Keeps a write that was applied to the live state, so that the result of the incoming
-    /// transfer includes the write.
+    /// If this node is receiving a state transfer, remembers a write that it has applied meanwhile.
+    /// The write would otherwise be lost when the transfer's result replaces the live store.
     pub(in crate::causal) fn keep_interim_write(&mut self, write: &Arc<Write>) {
         if let Some(staged) = self.incoming.as_mut().and_then(IncomingTransfer::staged_mut) {
             staged.keep_interim_write(write);
         }
     }
 
-    /// Whether the incoming transfer can keep more writes of other nodes. If not, a write that
-    /// arrives ready to be applied is dropped, and its sender resends it later.
+    /// Whether this node may apply another write from a peer. Writes applied during an incoming
+    /// state transfer stay in memory until it ends, up to [`INTERIM_BYTES_MAX`]. Beyond that,
+    /// arriving writes are dropped, and their senders resend them later.
     pub(in crate::causal) fn admits_peer_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
     }
 
-    /// Whether the incoming transfer can keep more writes of this node's clients, which may use
-    /// twice the memory that the writes of other nodes may.
+    /// Whether this node may accept another write from a client. Writes applied during an incoming
+    /// state transfer stay in memory until it ends. Clients are refused only at twice the memory
+    /// limit that applies to peers' writes.
     pub(in crate::causal) fn admits_client_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < 2 * INTERIM_BYTES_MAX)
     }
@@ -122,8 +127,9 @@ impl Transfers {
         std::mem::take(&mut self.changed_keys)
     }
 
-    /// Begins a new session of `receiver`, and drops the snapshot of its previous one. Returns
-    /// `false`, and changes nothing, if the receiver has already requested this or a later session.
+    /// Registers a new state transfer to `receiver`, and drops the snapshot kept for its previous
+    /// one. Returns `false` and changes nothing if the request is a duplicate or outdated:
+    /// `session` is not later than the receiver's last one.
     pub(super) fn begin_outgoing(&mut self, receiver: NodeId, session: u64) -> bool {
         let last = self.peer_sessions.get(&receiver);
         if last.is_some_and(|last| !is_later(session, *last)) {
@@ -142,7 +148,8 @@ impl Transfers {
         self.pinned.insert(receiver, snapshot);
     }
 
-    /// The snapshot that is pinned for this session of `receiver`, if any.
+    /// Returns the snapshot from which this node serves the state transfer `session` to `receiver`,
+    /// if it still has one.
     pub(super) fn pinned_for(
         &mut self,
         receiver: NodeId,
@@ -151,8 +158,9 @@ impl Transfers {
         self.pinned.get_mut(&receiver).filter(|pinned| pinned.session() == session)
     }
 
-    /// Keeps the snapshot for `receiver` from expiring while this node's last answer may still be
-    /// in transit. `beat` is the last heartbeat of this node that the receiver has got.
+    /// Keeps the snapshot of a state transfer to `receiver` from expiring as idle while this node's
+    /// latest answer may still be in transit. `beat` is the last of this node's heartbeats that the
+    /// receiver has confirmed, which shows how far the link has delivered.
     pub(in crate::causal) fn keep_pinned_while_in_transit(
         &mut self,
         now: Time,
@@ -176,8 +184,8 @@ impl Transfers {
     }
 }
 
-/// Whether `session` began after `other`. Both must be of one process, whose session numbers start
-/// at a random value and wrap around.
+/// Whether the state transfer number `session` was issued after `other`. The numbers start at a
+/// random value and wrap around, so both must come from the same run of one node.
 fn is_later(session: u64, other: u64) -> bool {
     (1..=u64::MAX / 2).contains(&session.wrapping_sub(other))
 }
