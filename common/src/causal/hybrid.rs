@@ -112,8 +112,8 @@ impl HybridClock {
     /// Normally it is also later than all timestamps issued or seen, and not before the wall clock.
     /// `limit_ms` caps a wall clock that runs ahead of the peers' (see [`limit_ms`]).
     ///
-    /// The exception: if an earlier timestamp is far ahead of both the wall clock and `limit_ms`,
-    /// it came from a wrong clock. This clock then goes back to the wall clock.
+    /// The exception: if the latest timestamp so far is far ahead of both the wall clock and
+    /// `limit_ms`, it came from a wrong clock. This clock then goes back to the wall clock.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
         let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);

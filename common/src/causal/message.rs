@@ -104,7 +104,8 @@ pub struct Beat {
     /// The heartbeat's sequence number, which peers confirm in their `hears`.
     pub number: u64,
     /// The nodes that the sender is connected to and does not suspect, each with the number of the
-    /// last heartbeat received from it.
+    /// last heartbeat received from it. A heartbeat that accompanies a probe lists only the
+    /// receiver and the nodes that have made writes.
     pub hears: Vec<(NodeId, u64)>,
     /// The hash of the sender's keys and versions. Nodes with equal clocks should have equal
     /// hashes.

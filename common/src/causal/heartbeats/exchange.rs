@@ -84,8 +84,8 @@ impl Causal {
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
         // `note_heard` suspects a one-way link if the peer's confirmations lag behind `last_sent`.
-        // When heartbeats travel only with failure-detection probes, each peer gets just some of
-        // them, so 0 disables that check. The prober detects such links instead.
+        // When heartbeats travel only with probes, each peer gets just some of them, so pass 0 to
+        // disable that check. The prober detects such links instead.
         let last_sent = if self.heartbeats.is_probing() { 0 } else { self.heartbeats.last_sent() };
         peer.note_heard(own, last_sent);
         peer.is_in_sync = is_equal && own.is_some_and(|own| self.heartbeats.is_announced_by(own));

@@ -24,8 +24,8 @@ const BACKOFF_MAX: u32 = 64;
 /// heartbeats have arrived or are lost.
 const UNCONFIRMED_BEATS_MAX: usize = 256;
 
-/// A link counts as one-way once this node has sent this many heartbeats without the peer
-/// confirming a newer one. With the default timeouts, this happens before the connection is closed.
+/// A link counts as one-way if the peer still confirms the same heartbeat after this node has sent
+/// this many more. With the default timeouts, this happens before the connection is closed.
 const DEAF_BEATS: u64 = 5;
 
 /// The state of the connection to one member. It starts afresh with each connection.

@@ -106,8 +106,8 @@ impl Transfers {
     }
 
     /// Whether this node may apply another write from a peer. Writes applied during an incoming
-    /// state transfer stay in memory until it ends, up to [`INTERIM_BYTES_MAX`]. Beyond that,
-    /// arriving writes are dropped, and their senders resend them later.
+    /// state transfer stay in memory until it ends, up to [`INTERIM_BYTES_MAX`]. Beyond that, a
+    /// write that arrives ready to be applied is dropped, and its sender resends it later.
     pub(in crate::causal) fn admits_peer_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
     }
