@@ -23,17 +23,18 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// A peer that is silent for this long counts as dead.
     pub election_timeout: Duration,
-    /// The default mode of a cluster that this node creates.
+    /// The default replication mode (raft, causal or broadcast) of a cluster that this node
+    /// creates.
     pub mode: Mode,
     /// How many members vote, and when an absent voter is replaced.
     pub seating: Seating,
     /// The number of applied entries between two snapshots.
     pub snapshot_every: u64,
-    /// How much of the log is kept after a snapshot, in bytes: a member that was away briefly gets
-    /// these entries instead of the whole state.
+    /// How many bytes of the Raft log are kept after a snapshot. A member that was away briefly can
+    /// catch up from these entries, instead of receiving the whole snapshot.
     pub log_kept_bytes: usize,
-    /// The memory, in bytes, for causal writes that some members have not received. A member that
-    /// falls further behind gets a state transfer instead.
+    /// How many bytes of memory may hold causal-mode writes that some members have not received
+    /// yet. A member that falls further behind catches up by a transfer of the stored data instead.
     pub causal_log_bytes: usize,
     /// Raft mode's limits for history, quota and log.
     pub keeping: Keeping,
@@ -53,7 +54,8 @@ pub struct Seating {
 }
 
 impl Seating {
-    /// The setting with which every member votes, and no voter is ever replaced.
+    /// The setting with which every member votes in Raft, up to 64 members, and an absent voter is
+    /// never replaced.
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
@@ -63,11 +65,11 @@ impl Seating {
 #[doc(hidden)]
 pub struct Policy {
     pub profile: Profile,
-    /// While this node leads, it replaces a voter after this time if the voter has stopped cleanly,
+    /// How long this node, as the leader, waits before it replaces a voter that has stopped cleanly
     /// or keeps disconnecting.
     pub seat_after_stop: Option<Duration>,
-    /// The memory that the process may use, in bytes. Of the part that the state does not need,
-    /// half may hold log entries for members that are catching up.
+    /// The memory that the process may use, in bytes. After subtracting the size of the stored
+    /// data, half of the rest may hold Raft log entries for members that are catching up.
     pub memory_bytes: u64,
 }
 
@@ -79,8 +81,8 @@ pub struct Profile {
     /// While the member is not a voter, it is removed after it has been down for this long.
     /// `u64::MAX` means never.
     pub forget_after_ms: Option<u64>,
-    /// The member's voting settings. They are recorded only from version 4 on, so they are encoded
-    /// separately.
+    /// The member's settings that affect whether it votes. They are encoded separately from the
+    /// other fields, because they are recorded only from cluster version 4 on.
     #[serde(skip)]
     pub voting: VotingSettings,
 }
@@ -114,8 +116,9 @@ pub struct Keeping {
 }
 
 impl Keeping {
-    /// A special value for `age` that means one hour, or 30 days from cluster version 3 on. The
-    /// extra nanosecond distinguishes it from an explicitly configured hour.
+    /// A special value for `age`, the time for which history is kept. It means one hour before
+    /// cluster version 3, and 30 days from that version on. The extra nanosecond distinguishes it
+    /// from an explicitly configured hour.
     #[doc(hidden)]
     pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
 

@@ -158,7 +158,8 @@ impl HashTreeBranch {
     }
 }
 
-/// Hashes a leaf or branch with its position, for its parent's sum. An empty one contributes zero.
+/// Returns the amount that a Merkle tree node with this `hash` and `position` adds to its parent's
+/// hash. An empty node, whose hash is zero, adds zero.
 fn hash_at(position: u8, hash: u64) -> u64 {
     if hash == 0 { 0 } else { xxh3_64_with_seed(&hash.to_le_bytes(), u64::from(position)) }
 }

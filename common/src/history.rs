@@ -24,8 +24,9 @@ pub enum Action {
     Put(String),
     Get,
     Delete,
-    /// Compare and swap: stores `to` if the key holds `from`, and fails otherwise. A failed swap
-    /// does not count as a read, since it reveals little about the value that it found.
+    /// Compare and swap: stores `to` if the key holds `from`, and fails otherwise. The consistency
+    /// checkers do not treat a failed swap as a read, since it reveals little about the key's
+    /// value.
     Swap {
         from: String,
         to: String,

@@ -16,14 +16,15 @@ use std::sync::Arc;
 
 use crate::key::Key;
 
-/// The number of rows at which a node is split. The first write after a clone copies up to this
-/// many on each level.
+/// The number of entries (rows) at which a B+tree node is split. Nodes are copy-on-write, so the
+/// first write after the map is cloned copies up to this many entries on each level.
 const ROWS_MAX: usize = 32;
 
 /// A node's capacity grows and shrinks in steps of this many rows.
 const ROWS_STEP: usize = 4;
 
-/// A search within a node first skips ahead in steps of this many rows, and then scans one by one.
+/// A search for a key within a B+tree node first skips ahead this many entries at a time, and then
+/// compares the entries one by one.
 const SEARCH_STEP: usize = 4;
 
 /// A map from keys to values, in byte order of the keys. Cloning is O(1).
@@ -96,8 +97,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
             })
     }
 
-    /// Returns the rows of the leaf that would hold `key`, and the key at which the next leaf
-    /// begins.
+    /// Returns the entries of the B+tree leaf that would hold `key`, and the key at which the next
+    /// leaf begins, if there is one.
     fn leaf(&self, key: &[u8]) -> (&[(Key, V)], Option<&Key>) {
         let mut node = &*self.root;
         let mut next = None;
@@ -174,8 +175,9 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
         Self { summary, rows }
     }
 
-    /// Like [`KeyMap::set`], for this subtree. Stores the summary of the new value in `added`, for
-    /// updating the nodes above.
+    /// Replaces the value of `key` in this subtree with the result of `next`, and returns the old
+    /// value. Writes the new value's count, size and revisions to `added`, so that the ancestor
+    /// nodes can update their totals.
     fn set(
         &mut self,
         key: &Key,
@@ -222,8 +224,8 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
             kind: fn(Vec<(Key, T)>) -> R,
         ) -> Option<(Key, R)> {
             let right = (rows.len() == ROWS_MAX).then(|| rows.split_off(ROWS_MAX / 2))?;
-            // Copy instead of shrinking in place: an allocator that is asked to shrink a block by
-            // half may keep all of it.
+            // Copy the remaining half into a new allocation to free the unused capacity. Shrinking
+            // in place might free nothing, because the allocator may keep the whole block.
             *rows = rows.to_vec();
             Some((right[0].0.clone(), kind(right)))
         }
@@ -273,7 +275,8 @@ fn compare(one: &[u8], other: &[u8]) -> Ordering {
     while at < last && word(one, at) == word(other, at) {
         at += 8;
     }
-    // The last word may overlap the previous one. That is harmless, since those bytes are equal.
+    // Near the end, step back so that a full eight bytes can be read. Comparing some bytes a second
+    // time is harmless, since they were equal.
     let at = at.min(last);
     word(one, at).cmp(&word(other, at)).then(one.len().cmp(&other.len()))
 }

@@ -14,7 +14,8 @@ use crate::kv::bytes_shared;
 use crate::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The most bytes that a version takes together with its key.
+/// The most bytes that a [`Version`], one of a key's concurrent values, takes together with its
+/// key.
 pub const VERSION_BYTES_MAX: usize = size_of::<Version>() + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// One current value of a key, which no write has replaced. Concurrent writes leave a key with
@@ -72,8 +73,8 @@ impl Version {
         Value::try_from(bytes).expect("what is stored was a value")
     }
 
-    /// Returns the sort key by which all nodes order concurrent versions alike: the timestamp, then
-    /// the dot.
+    /// Returns the sort key of this version, so that all nodes put a key's concurrent values in the
+    /// same order. The timestamp is compared first, and the id of the write breaks ties.
     pub fn rank(&self) -> (Timestamp, Dot) {
         (self.time, self.dot)
     }

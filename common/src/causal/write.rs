@@ -11,15 +11,16 @@ use crate::kv::outcome::Outcome;
 use crate::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The highest value to which a peer can raise this node's Lamport clock. The range above it is
-/// left for local writes, and allows more than a node will ever make.
+/// The highest value to which a peer can raise this node's Lamport clock. The cap leaves the values
+/// up to [`LAMPORT_MAX`] for this node's own writes, which will never use them all.
 pub const LAMPORT_PEER_MAX: u64 = 1 << 52;
 
 /// The largest valid Lamport clock: the largest integer that all JSON readers represent exactly.
 pub const LAMPORT_MAX: u64 = (1 << 53) - 1;
 
-/// The most versions that one write replaces. Clients can add about a thousand versions to a key on
-/// one node, but many nodes may accept that many concurrently.
+/// The most concurrent values of a key that one write replaces. One node lets clients add only
+/// about a thousand values to a key. This limit is higher, because many nodes may each accept that
+/// many concurrently.
 pub const REPLACES_MAX: usize = 16_384;
 
 /// The most bytes that a write takes in a message or a WAL record.
@@ -37,8 +38,9 @@ const _: () = assert!(WRITE_BYTES_MAX + DOT_BYTES < FRAME_BYTES_MAX);
 pub struct Write {
     /// The write's id: its writer, and the writer's counter.
     pub dot: Dot,
-    /// The write's dependencies: the last write of each other node that the writer has applied
-    /// since its own previous write.
+    /// The writes that a node must apply before this one. For each other node, this is the latest
+    /// write that the writer has applied. A node is omitted if the writer has applied nothing from
+    /// it since the writer's previous write.
     pub past: Vec<Dot>,
     /// The write's Lamport clock, which is above that of every write that the writer had seen
     /// (Lamport 1978).
@@ -46,7 +48,8 @@ pub struct Write {
     /// The timestamp from the writer's hybrid clock.
     pub time: Timestamp,
     pub key: Key,
-    /// The dots of the key's versions that this write removes.
+    /// The key's values that this write removes, each identified by the id (dot) of the write that
+    /// stored it.
     pub replaces: Vec<Dot>,
     /// The value of the version that this write adds; `None` for a deletion.
     pub value: Option<Value>,
@@ -54,8 +57,9 @@ pub struct Write {
     pub created: u64,
     /// The number of writes to the key since its creation, as far as the writer knew.
     pub writes: u64,
-    /// The client's request, if that has an id. A request with several writes is stored only in the
-    /// last.
+    /// The id and outcome of the client request that caused this write, for answering a retry.
+    /// `None` if the request has no id. If a request causes several writes, only the last write has
+    /// this field set.
     pub request: Option<Tagged>,
     pub actor: Option<Actor>,
 }
@@ -88,7 +92,8 @@ impl Write {
             && self.request.as_ref().is_none_or(|request| self.is_outcome(&request.outcome))
     }
 
-    /// Whether `outcome` names this write's dot and revision.
+    /// Whether a request's `outcome` refers to this write: it must have the write's id (`dot`), and
+    /// the write's Lamport clock as its revision.
     fn is_outcome(&self, outcome: &Outcome) -> bool {
         let Outcome::Originated { dot, revision, .. } = outcome else { return false };
         *dot == self.dot && *revision == self.lamport
@@ -102,8 +107,9 @@ impl Write {
         Self::weight_of(&self.key, value + actor, self.past.len() + self.replaces.len())
     }
 
-    /// Computes [`Self::weight`] for a write of `key` that names `dots` dots, and whose value and
-    /// actor take `value_bytes` together.
+    /// Computes a write's size in bytes ([`Self::weight`]) from its parts. `value_bytes` is the
+    /// size of the value plus the identity of the user who wrote it. `dots` is the number of other
+    /// writes that the write depends on or replaces.
     pub(super) fn weight_of(key: &Key, value_bytes: usize, dots: usize) -> usize {
         size_of::<Self>() + key.as_str().len() + value_bytes + dots * DOT_BYTES
     }

@@ -39,14 +39,16 @@ pub fn check(history: &History) -> Result<(), Violation> {
     judge().map_err(|what| Violation { property: "revisions ordered", what })
 }
 
-/// An operation with its revision: that of its own write, or of the put that it saw.
+/// An operation with the revision that its answer reported. For a get, that is the revision of the
+/// put whose value it read.
 #[derive(Debug, Clone, Copy)]
 struct OperationAtRevision<'a> {
     revision: u64,
     operation: &'a Operation,
 }
 
-/// A put that may have taken effect. Its revision is `None` until an answer shows it.
+/// A put that did not fail, and so may have taken effect. `revision` is `None` until the put's own
+/// answer, or a get of its value, reveals it.
 #[derive(Debug, Clone, Copy)]
 struct PossiblePut<'a> {
     revision: Option<u64>,
@@ -74,8 +76,8 @@ impl<'a> HistoryByRevision<'a> {
         Ok(order)
     }
 
-    /// Records an operation under the revision in its own answer. Fails if two writes share a
-    /// revision.
+    /// Indexes `operation` by the revision that its answer reports, if any. Fails if two writes
+    /// report the same revision.
     fn take(&mut self, operation: &'a Operation) -> Result<(), String> {
         let answer = operation.answer();
         let revision = answer.and_then(|answer| answer.revision);
@@ -99,8 +101,8 @@ impl<'a> HistoryByRevision<'a> {
         Ok(())
     }
 
-    /// Checks a get against the put whose value it saw. If that put has no known revision, it is
-    /// assigned the get's.
+    /// Checks that `get` reports the same revision as the put whose value it read. If that put's
+    /// revision is unknown, the put is assigned the revision that `get` reports.
     fn match_get_to_put(&mut self, get: OperationAtRevision<'a>) -> Result<(), String> {
         let Some(value) = get.operation.value_seen() else {
             return Ok(());
@@ -170,8 +172,8 @@ impl<'a> HistoryByRevision<'a> {
     }
 }
 
-/// Finds an operation in `earlier`, and one in `later` that began after it had returned, whose
-/// revisions fail `is_in_order`.
+/// Finds two operations whose revisions contradict real time: one from `earlier` returned before
+/// one from `later` began, yet `is_in_order` is false for their revisions.
 fn find_inversion<'a>(
     mut earlier: Vec<OperationAtRevision<'a>>,
     mut later: Vec<OperationAtRevision<'a>>,

@@ -7,8 +7,8 @@ use crate::sizes::ANSWER_BYTES_MAX;
 /// The maximum number of members in a cluster. Each member has a connection to every other member.
 pub const MEMBERS_MAX: usize = 256;
 
-// The answer to `members` must fit into a line. It has each member's record and client URLs, which
-// JSON may escape.
+// The answer to a client's `members` request must fit within `ANSWER_BYTES_MAX`. It lists each
+// member's details and client URLs, and JSON escaping may double the size of a URL.
 const _: () =
     assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
 

@@ -43,18 +43,19 @@ use std::time::Duration;
 
 use crate::time::{Time, micros};
 
-/// The suspicion level (phi) at which a peer is suspected, as in the paper's experiments and in
-/// Cassandra.
+/// The suspicion level (phi) at which the failure detector suspects a peer. Cassandra and the
+/// experiments in the phi-accrual paper (Hayashibara et al. 2004) use the same value.
 const SUSPECT_LEVEL: f64 = 8.0;
 
-/// How many standard deviations beyond the acceptable silence correspond to [`SUSPECT_LEVEL`].
+/// [`SUSPECT_LEVEL`] expressed in standard deviations of the gaps between heartbeats. A peer is
+/// suspected once its silence exceeds the tolerated silence by this many deviations.
 const SUSPECT_DEVIATIONS: f64 = 5.226_103;
 
 /// A heartbeat counts as on time if it arrives while the suspicion level is below this value.
 const TRUST_LEVEL: f64 = 1.0;
 
-/// How many on-time heartbeats a suspected peer must send before it is trusted again. They must
-/// also span at least this many heartbeat intervals.
+/// How many on-time heartbeats a suspected peer must send before it is trusted again. This many
+/// heartbeat intervals must also pass, so that a burst of heartbeats is not enough.
 const TRUST_BEATS: u32 = 5;
 
 /// The cap on the reported suspicion level. Higher levels carry no more information.
@@ -63,16 +64,18 @@ const LEVEL_MAX: f64 = 99.9;
 /// How many recent gaps between heartbeats are kept: ten seconds' worth at ten heartbeats a second.
 const GAPS_MAX: usize = 100;
 
-/// The cap on a recorded gap, in heartbeat intervals. It bounds how long the death of a peer with
-/// rare heartbeats can go unnoticed.
+/// The longest gap between heartbeats that the failure detector records, in heartbeat intervals.
+/// Longer gaps make the detector more tolerant, so the cap bounds how long a dead peer can go
+/// unnoticed.
 const GAP_INTERVALS_MAX: u32 = 30;
 
 /// The pause that is always tolerated, in heartbeat intervals. It allows for garbage collection, a
 /// slow disk, or a TCP retransmission.
 const PAUSE_INTERVALS: u32 = 3;
 
-/// The most silence that counts between two checks, in heartbeat intervals. A node checks once per
-/// interval, so a longer gap means that the node itself was paused.
+/// The most time between two runs of the failure detector that counts as a peer's silence, in
+/// heartbeat intervals. The detector runs once per interval, so a longer gap means that this node
+/// itself was paused.
 const CHECK_GAP_INTERVALS_MAX: u32 = 2;
 
 /// The shortest heartbeat interval that the detector works with.
@@ -90,17 +93,20 @@ pub enum Transition {
 
 /// The phi-accrual failure detector for one peer.
 ///
-/// Invariants: `checked_at` never decreases; there is at least one gap.
+/// Invariants: `checked_at`, the time of the last check, never decreases. `gaps`, the recent times
+/// between heartbeats, is never empty.
 #[derive(Debug, Clone)]
 pub struct Detector {
     interval: Duration,
     gaps: HeartbeatGaps,
-    /// The time of the last heartbeat, moved forward by any silence since then that does not count.
+    /// The time from which the peer's silence is measured. It is the time of the last heartbeat,
+    /// moved forward to exclude any time in which this node was paused.
     heard_at: Time,
     checked_at: Time,
     /// When the peer became suspected; `None` if it is not suspected.
     since: Option<Time>,
-    /// For a suspected peer: its on-time heartbeats since its last long silence.
+    /// While the peer is suspected: how many on-time heartbeats it has sent since its last long
+    /// silence. Enough of them end the suspicion.
     streak: HeartbeatStreak,
 }
 
@@ -154,8 +160,9 @@ impl Detector {
         now.since(self.heard_at) > self.interval * 3 / 2
     }
 
-    /// Overrides the peer's current silence. This is for a peer that only answers probes, where the
-    /// prober knows how much of the silence counts.
+    /// Sets how long the peer counts as having been silent. This is for a peer that is monitored by
+    /// probes and sends no regular heartbeats. Such a peer counts as silent only while a probe is
+    /// unanswered, which only the caller knows.
     pub(crate) fn set_silence(&mut self, now: Time, silence: Duration) {
         self.heard_at = Time(now.0.saturating_sub(silence));
         self.checked_at = now;
@@ -202,7 +209,8 @@ impl Detector {
         seen.saturating_add(unseen.min(self.interval * CHECK_GAP_INTERVALS_MAX))
     }
 
-    /// Returns the longest silence that raises no suspicion at all.
+    /// Returns how long the peer can be silent, in microseconds, before its suspicion level starts
+    /// to rise above zero.
     fn acceptable_silence_us(&self) -> f64 {
         self.gaps.mean() + micros(self.interval * PAUSE_INTERVALS) as f64
     }
@@ -254,7 +262,8 @@ impl HeartbeatGaps {
 
     fn variance(&self) -> f64 {
         let count = self.gaps.len() as u64;
-        // By the Cauchy-Schwarz inequality this is never negative.
+        // `scaled` is the variance times `count` squared. The subtraction can't underflow, by the
+        // Cauchy-Schwarz inequality.
         let scaled = u128::from(count) * self.squares - square(self.sum);
         scaled as f64 / square(count) as f64
     }

@@ -7,21 +7,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NodeName, PublicKey};
 
-/// A member's report that an agent is connected to it. The report renews the agent's enrolment, or
-/// creates one for a new agent.
+/// A request to register (enrol) a new agent in the cluster, or to renew an existing agent's
+/// enrolment. The member that the agent is connected to makes the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentEnrolRequest {
     pub name: NodeName,
     pub key: PublicKey,
-    /// For a new agent: the invitation whose secret the agent has proven that it knows.
+    /// The invitation with which a new agent enrols. The agent has already proven that it knows the
+    /// invitation's secret.
     pub invitation: Option<InvitationId>,
     pub secret: AgentSharedSecret,
     pub absence_ms: u64,
 }
 
-/// A secret shared by one agent and the members. A member whose key the agent doesn't know uses it
-/// to prove that it is a member. Each renewal replaces the secret, because removed members still
-/// know the old one.
+/// A secret that one agent shares with the cluster's members. If the agent doesn't know a member's
+/// public key, that member proves its membership with this secret.
+///
+/// Removed members still know the secret, so it is replaced whenever the agent's enrolment is
+/// renewed.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSharedSecret(pub [u8; 32]);
 

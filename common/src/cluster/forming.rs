@@ -63,15 +63,19 @@ pub const SECRETS_VERSION: u32 = 3;
 #[derive(Debug, Default)]
 pub struct ClusterFormation {
     initial: BTreeSet<NodeName>,
-    /// Whether this node runs with `--observer`. A cluster's first member has to vote.
+    /// Whether this node runs with `--observer`. An observer can't create a cluster, because a
+    /// cluster's first member has to vote.
     pub is_observer: bool,
-    /// A description of another node's data on this machine, if there is any. It may be this node's
-    /// own data, stored under a former name.
+    /// A description of data that a node with another name has stored on this machine, if any. This
+    /// node may just have been renamed, so such data keeps it from creating a cluster, except with
+    /// `init --force`.
     pub other_data: Option<String>,
     standing: ClusterFormationPhase,
-    /// Whether the last round found another candidate to create the cluster.
+    /// Whether the last discovery round found another node that is also trying to create the
+    /// cluster.
     has_rival: bool,
-    /// The candidates and initial members that have contacted this node; at most [`MEMBERS_MAX`].
+    /// The nodes that have contacted this node during discovery, and that are trying to create the
+    /// cluster or are in `--initial-members`. At most [`MEMBERS_MAX`] are kept.
     contacts: BTreeMap<NodeId, BootstrapContact>,
 }
 
@@ -81,7 +85,8 @@ pub struct DiscoveryNodeInfo {
     pub node: NodeId,
     name: NodeName,
     address: String,
-    /// The hash of the node's `--initial-members` list, if the node is in that list.
+    /// The hash of the node's `--initial-members` list, for checking that all initial members have
+    /// the same list. `None` if the node is not in its own list.
     initial: Option<u64>,
     standing: ClusterFormationPhase,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -110,7 +115,8 @@ enum ClusterFormationPhase {
     Member(ClusterId, SecretAcceptance),
 }
 
-/// Whether a member's cluster accepts the secret that the requesting node has proven.
+/// A member's answer to a node that is looking for its cluster: whether the member's cluster
+/// accepts that node's cluster secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum SecretAcceptance {
@@ -119,8 +125,9 @@ enum SecretAcceptance {
     Removed,
 }
 
-/// A candidate or an initial member that has contacted a node. Nodes pass contacts on, because a
-/// contact may not be in anybody's list of seeds.
+/// A node that has made contact during cluster discovery, and that is trying to create the cluster
+/// or is in `--initial-members`. Nodes pass these contacts on to each other, because such a node
+/// may not be in anybody's `--join` list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapContact {
     node: NodeId,
@@ -143,25 +150,28 @@ pub enum Verdict {
     Create,
     /// This node requests to join the cluster, at one of these addresses.
     Join(ClusterId, Vec<String>),
-    /// A candidate is trying to create the cluster, so the next round should begin soon.
+    /// This node or another is trying to create the cluster, so the next discovery round should
+    /// begin soon.
     Repeat,
     Wait(BootstrapWaitReason),
 }
 
-/// An instruction from the driver of the discovery rounds to its node.
+/// An instruction to the node's state machine, from the task that finds or creates the node's
+/// cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Create a cluster with this random id, unless the node has one.
     Create(ClusterId),
     /// Report this reason why the node has no cluster yet.
     Wait(String),
-    /// Make this the cluster's secret, if the cluster has none. The driver repeats the offer until
-    /// the cluster has a secret.
+    /// Make the secret with this hash the cluster secret, if the cluster has none. The sender
+    /// repeats this step until the cluster has a secret.
     Offer(Verifier),
 }
 
 impl ClusterFormation {
-    /// Creates the state for a node with these `--initial-members`; the set may be empty.
+    /// Creates the cluster discovery state of a node. `initial` has the names in its
+    /// `--initial-members`, and may be empty.
     pub fn new(initial: BTreeSet<NodeName>) -> Self {
         Self { initial, ..Self::default() }
     }
@@ -169,18 +179,20 @@ impl ClusterFormation {
     /// Begins a discovery round for this node, whose hello is `own`. The caller must add the seeds
     /// to the round.
     pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
-        // With `--force`, become a candidate at once. Otherwise the node would need two rounds, and
-        // wait twice for the same unreachable seeds.
+        // With `init --force`, announce the intent to create the cluster in the first discovery
+        // round. Otherwise the node would need a second round, and wait twice for the same
+        // unreachable addresses.
         if intent == BootstrapIntent::ForcedInit && !self.has_rival && !self.is_observer {
             self.standing = ClusterFormationPhase::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
     }
 
-    /// Answers the discovery request of `caller`, which has proven a secret. `secret` is the
-    /// cluster's record of that secret, if it has one. Returns `None` if the caller is a candidate
-    /// that this node can't remember, because the table is full or its address is invalid. Spec:
-    /// Ask.
+    /// Answers the discovery request of `caller`, a node that is looking for its cluster. `secret`
+    /// is this cluster's entry for the secret that `caller` has proven, if there is one. Spec: Ask.
+    ///
+    /// A caller that is trying to create the cluster must be remembered. Returns `None` if that is
+    /// impossible, because the table of contacts is full or the caller's address is invalid.
     pub fn answer(
         &mut self,
         own: &Hello,
@@ -212,8 +224,8 @@ impl ClusterFormation {
         Some((self.node_info(own), self.contacts.values().cloned().collect()))
     }
 
-    /// Ends the latest round, and decides from its answers what to do next. Spec: Stand, Create,
-    /// Withdraw.
+    /// Decides from the answers of the latest discovery round whether this node joins a cluster,
+    /// creates one, or keeps looking. Spec: Stand, Create, Withdraw.
     pub fn decide(&mut self, round: &Round) -> Verdict {
         let own = round.card();
         let rivals = round

@@ -9,27 +9,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::Index;
 
-/// The minimum amount by which a recovery raises the log index. If the clock is wrong, the revision
-/// is raised by this amount, too.
+/// The minimum amount by which `distdbd recover` makes the Raft log index jump. The recovery
+/// normally derives the new revision from the wall clock. If that clock is wrong, the revision
+/// jumps by this amount, too.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
-/// A log's last index, divided by the minimum jump that a recovery causes. Each recovery therefore
-/// raises the generation.
+/// A number that distinguishes a Raft log from before `distdbd recover` from a log after it. It is
+/// the log's last index divided by the minimum jump that a recovery adds to the index, so each
+/// recovery raises it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);
 
 impl Generation {
-    /// Returns the generation of a log with this last index, or `None` for a node without a log.
+    /// Computes the generation, a number that each `distdbd recover` raises, from the last index of
+    /// a Raft log. Returns `None` for a node without a log.
     pub fn of(Index(last): Index) -> Option<Self> {
         (last > 0).then_some(Self(last / RECOVERY_GAP))
     }
 
-    /// Returns whether this node has gone through a recovery that left behind a member of the
-    /// generation `unknown`, which this node has never heard of.
+    /// Returns whether this node has gone through a `distdbd recover` that a peer has missed.
+    /// `unknown` is the generation of that peer, which must be a node that this node has never
+    /// heard of.
     ///
-    /// Ordinary writes also raise the generation, once in 2^31 entries. That causes no false alarm,
-    /// because a node that has merely missed a join has the shorter log of the two.
+    /// Ordinary writes also raise the generation, once in 2^31 entries, but cause no false alarm.
+    /// If this node has merely missed the peer's join, then the peer has the longer log, and so its
+    /// generation is not lower.
     pub fn has_left_behind(self, unknown: Self) -> bool {
         self.0 > unknown.0
     }

@@ -42,11 +42,12 @@ impl From<&Keeping> for StorageLimits {
 pub struct Greeting {
     #[serde(flatten)]
     pub hello: Hello,
-    /// The generation of the sender's log, which shows whether the sender predates a recovery.
+    /// A number derived from the sender's Raft log, which each `distdbd recover` raises. It shows
+    /// whether the sender has missed a recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
-    /// In a request for a report: whether the sender wants only the receiver's
-    /// [`Knowledge`](crate::cluster::survey::Knowledge).
+    /// On a connection that requests a diagnostic report: whether the sender wants only the summary
+    /// of the receiver's log and members ([`Knowledge`](crate::cluster::survey::Knowledge)).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
     /// Identifies the sender's process; `None` before version 0.4.0.
@@ -83,8 +84,9 @@ impl Greeting {
         }
     }
 
-    /// Whether a recovery has left the sender behind, judged by this node's generation `ours`. The
-    /// answer is reliable only for a sender that this node has never heard of.
+    /// Whether the sender has missed a `distdbd recover` that this node has gone through. `ours` is
+    /// the [`Generation`] of this node's log. The answer is reliable only for a sender that this
+    /// node has never heard of.
     pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
         ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
     }

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 
-/// The newest version that this node knows: of entries, messages and files. It uses a version only
-/// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
+/// The newest cluster version that this node supports. A cluster version fixes the formats of log
+/// entries, messages and files. The node uses a version only once the cluster has agreed on it
+/// ([`crate::node::Node::cluster_version`]).
 pub const PROTOCOL: u32 = 5;
 
-/// The oldest cluster version that this node can run with. A cluster can roll from any release to
-/// this one in a single upgrade.
+/// The oldest cluster version that this node supports. It is 1, so that a cluster on any earlier
+/// release can reach this release in a single rolling upgrade.
 pub const PROTOCOL_MIN: u32 = 1;
 
 /// The maximum size of a [`Hello`]. A longer first frame on a connection is treated as garbage.
@@ -42,7 +43,7 @@ pub struct Hello {
     /// Counts the sender's starts and changes of address; see
     /// [`crate::cluster::members::Member::epoch`].
     pub epoch: u64,
-    /// The mode in which the cluster was bootstrapped.
+    /// The replication mode (raft, causal or broadcast) with which the cluster was created.
     pub mode: Mode,
     pub purpose: Purpose,
     /// The sender's heartbeat interval. Peers wait for several intervals before they close a silent
@@ -66,9 +67,11 @@ pub enum Purpose {
     Join,
     /// The dialled node sends its diagnostic report, for `debug bundle`; then the connection ends.
     Report,
-    /// Like `Report`, but with the node's activity, for `top`. This is a separate purpose because
-    /// the activity contains key names, which a requester of version 0.2.0 would not remove from a
-    /// report. A node of that version refuses this purpose.
+    /// The dialled node sends its diagnostic report plus its recent activity, for `distdbctl top`.
+    ///
+    /// This is separate from `Report` because the activity contains key names, and a requester of
+    /// release 0.2.0 would not remove them from a report. A node of that release refuses this
+    /// purpose.
     Activity,
 }
 
@@ -143,21 +146,24 @@ pub enum HelloError {
     /// The address is invalid.
     #[error("its address {0:?} is not HOST:PORT")]
     Address(String),
-    /// One node is from before a recovery, and the other from after it.
+    /// One of the two nodes has gone through a `distdbd recover` that the other has missed, so
+    /// their logs have diverged.
     #[error("a recovery has split the cluster between these nodes; see distdbctl help recover")]
     Split,
-    /// The dialled node has left the cluster, because another process runs as the same member.
+    /// The dialled node stays out of the cluster, because another process is running with the same
+    /// member identity.
     #[error("the dialled node has a twin, and stays out; run distdbctl explain there")]
     Excluded,
 }
 
 impl Hello {
     /// Checks whether this node, whose hello is `self`, accepts a peer with the hello `theirs`. A
-    /// member may connect for any purpose; any other node only to join.
+    /// member may connect for any purpose. Any other node may connect only to join.
     ///
     /// # Errors
     ///
-    /// The error is sent to the peer, so it contains only what the peer has said itself.
+    /// Returns why the peer is refused. The error is sent to the peer, so it reveals no details
+    /// beyond those in the peer's own hello.
     pub fn check(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
         if theirs.protocol_min > self.protocol_max || theirs.protocol_max < self.protocol_min {
             return Err(HelloError::Version(theirs.protocol_min, theirs.protocol_max));
@@ -190,8 +196,9 @@ impl Hello {
         }
     }
 
-    /// Returns how long the sender of this hello may stay silent. That is the usual timeout
-    /// `patience`, or three of the sender's heartbeat intervals if those take longer.
+    /// Returns how long the sender of this hello may stay silent before its link is closed. That is
+    /// the given timeout `patience`, or three of the sender's heartbeat intervals if those take
+    /// longer.
     pub fn patience(&self, patience: Duration) -> Duration {
         patience.max(self.heartbeat.min(HEARTBEAT_MAX) * 3)
     }

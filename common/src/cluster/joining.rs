@@ -42,7 +42,7 @@ pub enum Reception {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     pub cluster: ClusterId,
-    /// The mode in which the cluster was bootstrapped.
+    /// The replication mode (raft, causal or broadcast) with which the cluster was created.
     pub mode: Mode,
     /// The member that sends this welcome. The new member later gets the list of all others from
     /// it.
@@ -92,7 +92,7 @@ pub struct Claim {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     pub reception: Reception,
-    /// The member's own proof of the invitation's secret; present only if the joining node's proof
-    /// was valid.
+    /// Proves to the joining node that the answering member also knows the invitation's secret.
+    /// Present only if the joining node's own proof was valid.
     pub proof: Option<[u8; 32]>,
 }

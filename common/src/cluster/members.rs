@@ -25,7 +25,8 @@ pub const MEMBER_BYTES_MAX: usize =
 /// The maximum encoded size of one removed member: its id and the number of its removal.
 pub const REMOVED_BYTES_MAX: usize = 2 * 10;
 
-/// The upper limit for a member's epoch and for the number of a removal, in input from a peer.
+/// The limit on two counters in a member list from a peer: the version (`epoch`) of a member's
+/// entry, and the sequence number of a member's removal.
 const EPOCH_MAX: u64 = 1 << 53;
 
 /// The record of one member, as nodes exchange it.
@@ -62,9 +63,9 @@ pub struct Members {
     removed: BTreeMap<NodeId, u64>,
     /// The invitations of a cluster without a Raft log. Unused in other clusters.
     pub invitations: Invitations,
-    /// The version of a cluster without a Raft log, if it is later than 1. The encoding of
-    /// `Members` must not change, so the version is sent in its own message and stored separately
-    /// in the file.
+    /// The cluster version, in a cluster without a Raft log; `None` means 1. This field is not
+    /// encoded with the others, because the encoding of `Members` must not change. It is sent in
+    /// its own message, and saved separately.
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
@@ -139,8 +140,9 @@ impl Members {
             && self.removed.values().all(|number| *number < EPOCH_MAX)
     }
 
-    /// Adds or updates the record of `member`. Returns `false`, and changes nothing, if the member
-    /// was removed, the known record of its name is at least as new, or the list is full.
+    /// Adds `member` to the list, or updates the entry with its name. Returns `false`, and changes
+    /// nothing, if the member was removed, the existing entry is at least as new, or the list is
+    /// full.
     pub fn merge(&mut self, member: Member) -> bool {
         if self.is_removed(member.id) {
             return false;

@@ -46,7 +46,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Creates the record of a new cluster's first node, before that node's first start.
+    /// Creates the membership state to save for a new cluster's first node, before that node's
+    /// first start.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId) -> Self {
         let incarnation = Incarnation(0);
         Self { node, name, cluster, incarnation, members: Members::default() }
@@ -66,25 +67,28 @@ pub(crate) struct Membership {
     is_unsaved: bool,
     /// Whether a [`Record`] was handed to the disk and is not durable yet.
     is_syncing: bool,
-    /// The last time that this node's messages were sent without having to wait for the disk.
+    /// The last time at which no outgoing message was waiting for the membership state to be saved.
+    /// It is used to detect a stalled disk.
     sent_at: Time,
     /// Whether the last [`MembersView`] that was handed out is out of date.
     is_view_stale: bool,
     links: MemberLinks,
-    /// A joining node that wants the name of an absent member. The second field is the reason for
-    /// refusing it, once the check of its address has failed.
+    /// The hello of a joining node that wants to take over the name of an absent member. This node
+    /// first dials the joining node to check its address. If that check fails, the `String` has the
+    /// reason for refusing it.
     newcomer: Option<(Hello, Option<String>)>,
     /// When the next heartbeat is due; `None` before the start, and once probing has taken over.
     beat_due: Option<Time>,
     /// When the peers' silence was last checked.
     silence_checked_at: Time,
-    /// Whether [`crate::cluster::probing`] has taken over from the heartbeats.
+    /// Whether SWIM-style probes ([`crate::cluster::probing`]) have replaced the regular heartbeats
+    /// between all members.
     is_probed: bool,
     actions: Vec<MembershipAction>,
 }
 
-/// An action that the owner of [`Membership`] must carry out. Messages may be sent only after the
-/// [`Record`] is durable.
+/// An action that the owner of [`Membership`] must carry out. The owner may send messages only
+/// after the membership state ([`Record`]) is durable on disk.
 #[derive(Debug)]
 pub(crate) enum MembershipAction {
     Send(NodeId, MembershipGossip),
@@ -93,7 +97,7 @@ pub(crate) enum MembershipAction {
     KeepAlive(Arc<[NodeId]>),
     Disconnect(NodeId),
     Observe(Event),
-    /// Check whether the node with this key is at this address.
+    /// Dial this address, and check that the node with this id and public key answers there.
     Verify(NodeId, PublicKey, String),
     MakeKey,
     /// This node was removed: stop it.
@@ -117,7 +121,8 @@ pub(crate) enum MembershipEvent {
     /// This node has learned of members that it did not know.
     Learned,
     Unlinked(NodeId),
-    /// Heartbeats are due.
+    /// A heartbeat interval or a round of probes has passed, so the replication mode should send
+    /// its heartbeats.
     Beat,
 }
 
@@ -128,7 +133,8 @@ pub(crate) struct MembersView {
     /// Why this node has no cluster yet.
     pub(crate) wait_reason: Option<String>,
     pub(crate) is_removed: bool,
-    /// Whether probing is active, so that heartbeats are sent only with probes and their answers.
+    /// Whether SWIM-style probes have replaced the regular heartbeats between all members. A
+    /// replication mode's heartbeat is then sent only with a probe or with the answer to one.
     pub(crate) is_probed: bool,
     /// All members but this node, in the order of their names.
     pub(crate) others: Vec<(NodeId, NodeName)>,
@@ -262,19 +268,20 @@ impl Membership {
         self.is_syncing
     }
 
-    /// Called at the end of each batch of steps. Notes the time if no message has to wait for the
-    /// disk.
+    /// Called after the node has processed a batch of inputs. If the membership state is fully
+    /// saved, records `now` as the last time at which messages could be sent without waiting for
+    /// the disk.
     pub(crate) fn on_flush(&mut self, now: Time) {
         if !self.is_unsaved() && !self.is_syncing {
             self.sent_at = now;
         }
     }
 
-    /// Returns the record to save, if it has changed. If `is_syncing` is true, the caller must call
-    /// [`Self::on_durable`] once the record is on disk.
+    /// Returns the membership state to save, if it has changed. If `is_syncing` is true, the caller
+    /// must call [`Self::on_durable`] once that state is on disk.
     ///
-    /// The cluster id and the members must be saved in one record. If they were saved separately, a
-    /// crash in between would leave the node believing that it is the only member.
+    /// The cluster id and the members must be saved atomically. Otherwise a crash between the two
+    /// writes would leave the node believing that it is the only member.
     pub(crate) fn take_record(&mut self, is_syncing: bool) -> Option<Record> {
         let cluster = self.cluster.filter(|_| self.is_unsaved)?;
         self.is_unsaved = false;

@@ -32,10 +32,12 @@ use crate::term::{EntryId, Index, Term};
 /// members may disagree about each other's addresses.
 const ASKED_MAX: usize = 2 * MEMBERS_MAX;
 
-/// The field of a [`Report`] that holds a [`Knowledge`].
+/// The name of the JSON field in a [`Report`] that holds a node's summary of its log and members
+/// ([`Knowledge`]).
 const FIELD: &str = "knowledge";
 
-/// What one node knows of its log and its cluster.
+/// One node's summary of its Raft log and of the cluster's members. `explain` and `distdbd recover`
+/// collect these from the running members, to find the newest configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Knowledge {
@@ -43,8 +45,8 @@ pub struct Knowledge {
     pub name: NodeName,
     /// The last entry of the node's log.
     pub last: EntryId,
-    /// Whether the term in `last` is only an upper bound, because version 0.2.0 does not report the
-    /// term of its last entry.
+    /// Whether the Raft term in `last` is only an upper bound. That is so for a node of release
+    /// 0.2.0, which reports its current term but not the term of its last log entry.
     #[serde(skip)]
     pub is_estimate: bool,
     pub leader: Option<NodeName>,
@@ -56,7 +58,7 @@ pub struct Knowledge {
     pub members: Vec<Member>,
     /// The members that the node is connected to.
     pub connected: BTreeSet<NodeId>,
-    /// The causal-mode writes that the node has.
+    /// The vector clock of the writes that the node has received in causal mode.
     pub causal: VectorClock,
     /// Whether the node knows that no prefix is in causal mode.
     #[serde(default)]
@@ -69,13 +71,15 @@ pub struct Knowledge {
 }
 
 impl Knowledge {
-    /// Wraps the knowledge in a report, as the answer to another member's survey.
+    /// Wraps this summary of the node's log and members in a [`Report`], to send it to a member
+    /// that has requested it.
     pub fn into_report(self) -> Report {
         Report { report: serde_json::json!({ FIELD: self }) }
     }
 
-    /// Extracts the knowledge from a member's answer to a survey. Version 0.2.0 sends its full
-    /// report instead, from which the knowledge is estimated.
+    /// Extracts a member's summary of its log and members from the [`Report`] that it sent. A
+    /// member of release 0.2.0 sends only its full diagnostic report, so its summary is estimated
+    /// from that.
     pub fn of_report(Report { report }: &Report) -> Option<Self> {
         if let Some(knowledge) = report.get(FIELD) {
             return Self::deserialize(knowledge).ok();
@@ -132,8 +136,8 @@ fn member_of(status: &MemberStatus) -> Option<Member> {
     Some(Member { id: status.id, name, address, epoch: 0, keys })
 }
 
-/// The result of querying a member's address. In all cases but `Unresponsive`, the member has
-/// proven its key.
+/// The result of asking a member about its log and its member list. In all cases but
+/// `Unresponsive`, the member has authenticated with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
@@ -142,7 +146,7 @@ pub enum Response {
     Unacquainted,
     /// The member reports that the querying node was removed.
     Removed,
-    /// The member has continued after a recovery that left the querying node behind.
+    /// The member has gone through a `distdbd recover` that the querying node has missed.
     Recovered,
     /// The member gave no usable answer in time.
     Silent,
@@ -151,7 +155,8 @@ pub enum Response {
     Unresponsive,
 }
 
-/// A survey of the members: which ones remain to be queried, and what the others have answered.
+/// The progress of asking all members about their logs and member lists, for `explain` and `distdbd
+/// recover`. It holds the members that remain to be queried, and the answers so far.
 #[derive(Debug, Clone)]
 pub struct Survey {
     own: NodeId,
@@ -164,7 +169,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Starts a survey with the members that the querying node knows from `own`.
+    /// Starts a survey of the cluster. The first members to query are those in `own`, the querying
+    /// node's own view of the cluster.
     pub fn new(own: &Knowledge) -> Self {
         let mut survey = Self {
             own: own.node,
@@ -181,8 +187,8 @@ impl Survey {
         survey
     }
 
-    /// Adds a member that has dialled the querying node. It counts as running, even if it can't be
-    /// dialled back.
+    /// Records that `member` has connected to the node that runs this survey. The member then
+    /// counts as running, even if it can't be dialled back.
     pub fn add_caller(&mut self, member: Member) {
         self.add(&member);
         self.record(member, Response::Silent);
@@ -220,13 +226,15 @@ impl Survey {
         }
     }
 
-    /// Records the unknown nodes that have dialled the querying node and claim to be members.
+    /// Adds to the survey the nodes that have connected to this node and claimed to be members, but
+    /// that this node does not know.
     pub fn set_strangers(&mut self, strangers: Vec<Member>) {
         self.strangers = strangers;
     }
 
-    /// Records the nodes that have dialled the querying node, and appear to have been left behind
-    /// by a recovery that the querying node survived. They do not count as strangers.
+    /// Adds to the survey the nodes that have connected to this node, and appear to have missed a
+    /// `distdbd recover` that this node has gone through. They are kept apart from other unknown
+    /// nodes ([`Self::strangers`]).
     pub fn set_left_behind(&mut self, left_behind: Vec<Member>) {
         self.left_behind = left_behind;
     }
@@ -237,13 +245,14 @@ impl Survey {
         self.left_behind.iter()
     }
 
-    /// Records why the querying node could not listen for connections from unknown members.
+    /// Records why this node could not listen for incoming connections during the survey. Listening
+    /// is how it notices members that it does not know.
     pub fn set_listen_error(&mut self, error: String) {
         self.listen_error = Some(error);
     }
 
-    /// Returns why the querying node could not listen, in which case unknown members may have gone
-    /// unnoticed.
+    /// Returns why this node could not listen for incoming connections during the survey. If there
+    /// is such an error, the survey may have missed members that this node does not know.
     pub fn listen_error(&self) -> Option<&str> {
         self.listen_error.as_deref()
     }
@@ -262,12 +271,14 @@ impl Survey {
             .map(|(member, _)| member)
     }
 
-    /// Treats a member as lost, whatever it has answered.
+    /// Discards a member's answer to the survey, so that the member is treated as if it had been
+    /// unreachable.
     pub fn give_up(&mut self, member: NodeId) {
         self.responses.remove(&member);
     }
 
-    /// Iterates over the knowledge of the members that have reported theirs.
+    /// Iterates over the summaries of their logs and member lists that the queried members have
+    /// sent.
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {
             Response::Knows(knowledge) => Some(&**knowledge),
@@ -279,7 +290,8 @@ impl Survey {
         })
     }
 
-    /// Returns the knowledge of the node with the newest log. `own` wins a tie.
+    /// Returns the summary of the node with the newest Raft log, among the queried members and this
+    /// node. `own` is this node's summary, and wins a tie.
     pub fn newest<'a>(&'a self, own: &'a Knowledge) -> &'a Knowledge {
         self.knowledge()
             .fold(own, |newest, known| if known.last > newest.last { known } else { newest })
@@ -300,8 +312,9 @@ impl Survey {
         others.map(|(id, name)| (id, name.clone())).collect()
     }
 
-    /// Returns whether some member seems to be running only because another member has a link to
-    /// it. Such a link can outlive a lost machine by an election timeout.
+    /// Returns whether some member counts as running only because another node reports a connection
+    /// to it. That member may be dead, because a connection can outlive a lost machine by an
+    /// election timeout.
     pub fn has_hearsay(&self, own: &Knowledge) -> bool {
         self.running(own).keys().any(|id| !self.responses.contains_key(id))
     }

@@ -11,14 +11,15 @@ use crate::key::Key;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KeyMapSubtreeSummary {
     pub(crate) len: usize,
-    /// How many of the values have a binary key.
+    /// How many of the summarized entries have a binary key, which is one whose bytes are not a
+    /// valid text key.
     pub(crate) binary: usize,
     pub(crate) bytes: u64,
-    /// An upper bound on the revisions at which the values were last changed. A removal does not
-    /// lower it.
+    /// An upper bound on the revision at which any value in the subtree was last changed. It lets a
+    /// search for recent changes skip the subtree. Removing a value does not lower it.
     pub(crate) modified: u64,
-    /// An upper bound on the revisions at which the values were created. A removal does not lower
-    /// it.
+    /// An upper bound on the revision at which any key in the subtree was created. Removing a key
+    /// does not lower it.
     pub(crate) created: u64,
 }
 
@@ -42,8 +43,8 @@ pub(crate) struct KeyBounds<'a> {
 impl KeyMapSubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
-    /// Returns the summary of one row. Only a binary key adds to `bytes`, because only such a key
-    /// can be long enough to matter.
+    /// Returns the count, size and revisions of one map entry. The key's length is added to `bytes`
+    /// only for a binary key, because text keys are too short to matter.
     pub(super) fn of(key: &Key, value: &impl SummarizedMapValue) -> Self {
         let summary = value.summary();
         if !key.is_binary() {
@@ -79,8 +80,9 @@ impl Sum for KeyMapSubtreeSummary {
 }
 
 impl<V: SummarizedMapValue> KeyMap<V> {
-    /// Returns the summary of the rows within `bounds`. If these exclude binary keys, `len` is
-    /// exact, but `bytes` and the revisions are only upper bounds.
+    /// Returns the count, total size and newest revisions of the entries within `bounds`. If
+    /// `bounds` excludes binary keys, the count is exact, but the size and the revisions are only
+    /// upper bounds.
     pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
         let all = self.root.summary_of(bounds);
         if bounds.is_text_only {
@@ -99,8 +101,9 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         self.walk_where(bounds, descending, |_| true)
     }
 
-    /// Like [`Self::walk`], but skips the rows and subtrees whose summary fails `is_wanted`. If a
-    /// row passes `is_wanted`, every node above it must pass too.
+    /// Iterates over the entries within `bounds` whose summary (count, size and revisions) passes
+    /// `is_wanted`. A subtree whose summary fails is skipped entirely, so `is_wanted` must accept
+    /// every subtree that contains a wanted entry.
     pub(crate) fn walk_where<'a>(
         &'a self,
         bounds: KeyBounds<'a>,
@@ -158,8 +161,9 @@ impl KeyBounds<'_> {
         rows.get(start..end).unwrap_or_default()
     }
 
-    /// Returns the children that may have keys within these bounds, each with only the bounds that
-    /// fall inside it.
+    /// Returns the children of a B+tree branch that may have keys within this range. Each comes
+    /// with the range to apply inside it, in which `start` is set only for the first child, and
+    /// `end` only for the last.
     fn children<V>(
         self,
         rows: &[(Key, Arc<KeyMapNode<V>>)],

@@ -25,13 +25,17 @@ use crate::sizes::CONTENTS_BYTES_MAX;
 const NAMES_MAX: usize = 8_000;
 const _: () = assert!(NAMES_MAX * (2 * NAME_BYTES_MAX + 3) < CONTENTS_BYTES_MAX);
 
-/// The approximate size of a user, a role or a grant of a role, in bytes.
+/// The estimated overhead of one etcd user, role, or grant of a role to a user, in bytes. The
+/// length of the name is added to it.
 const ROW_BYTES: usize = 128;
 
 /// The users and roles of etcd's clients, and whether authentication is enabled. Cloning is O(1).
 ///
-/// Invariants: while authentication is enabled, the user root has the role root; every change
-/// alters `switch`; `bytes` is the approximate size of all users and roles.
+/// Invariants:
+///
+/// - While authentication is enabled, the user `root` has the role `root`.
+/// - Every change alters `switch`, which holds the enabled flag and a change counter.
+/// - `bytes` is the approximate size of all users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accounts {
     switch: AuthSwitch,
@@ -45,8 +49,8 @@ pub struct Accounts {
 pub struct AuthSwitch {
     /// The number of changes so far. As in etcd, enabling authentication does not count as one.
     changes: u64,
-    /// While authentication is enabled: the value of `changes` when it was enabled, and the key
-    /// that signs tokens.
+    /// `Some` while authentication is enabled. It holds the value that the counter `changes` had at
+    /// that moment, and the key that signs login tokens.
     enabled: Option<(u64, Binary)>,
 }
 
@@ -157,8 +161,8 @@ impl Accounts {
         }
     }
 
-    /// Returns the end of the longest range that contains `key` and for which one of the user's
-    /// roles grants `access`; `None` if no role grants that access to `key`.
+    /// Returns how far, starting at `key`, a single role of `user` grants `access` without
+    /// interruption: the end of that key range. Returns `None` if no role grants `access` to `key`.
     pub(crate) fn reach(
         &self,
         user: &EtcdUserAccount,
@@ -172,8 +176,8 @@ impl Accounts {
         self.bytes as u64
     }
 
-    /// Returns a number that differs after each change. It is 0 in a cluster that has never had a
-    /// user or a role.
+    /// Returns a number that changes whenever the users, the roles or the authentication setting
+    /// change. It is 0 in a cluster that has never had a user or a role.
     #[inline]
     pub(crate) fn digest(&self) -> u64 {
         self.switch.changes << 1 | u64::from(self.is_enabled())
@@ -197,8 +201,8 @@ impl Accounts {
         }
     }
 
-    /// Makes these accounts equal to `later`. Calls `each` with `[before, after]` for every row
-    /// that differs.
+    /// Replaces these users and roles with the newer copy `later`. Calls `each` with `[before,
+    /// after]` for each difference: in a user, a role, or the authentication setting.
     pub(crate) fn catch_up(&mut self, later: &Self, mut each: impl FnMut([Option<Row>; 2])) {
         if self.digest() == later.digest() {
             return;

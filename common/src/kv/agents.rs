@@ -38,21 +38,25 @@ use crate::term::Stamp;
 /// The limit on enrolled agents. A full table takes about 20 MB.
 const AGENTS_MAX: usize = 65_536;
 
-/// An upper bound on an agent's size in a snapshot, including its entry in its invitation.
+/// An upper bound on the bytes that one agent takes in a snapshot. It includes the agent's entry in
+/// the list of those who have used its invitation.
 const AGENT_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * 32 + 7 * 10;
 
-/// An enrolment drops the expired agents if the number of agents is a multiple of this.
+/// How often expired agents are cleaned up: when a new agent enrols while the number of agents is a
+/// multiple of this.
 const SWEEP_EVERY: usize = 256;
 
 const _: () = assert!(AGENTS_MAX.is_multiple_of(SWEEP_EVERY));
 
-/// The most agents in one page of a listing, which keeps a page far below the answer size limit.
+/// The most agents in one page of the agent list. It keeps a page far below the size limit of an
+/// answer to a client.
 const PAGE_AGENTS_MAX: usize = 1_000;
 
-/// The longest time that an agent may stay away: 30 days.
+/// The longest time that an agent may ask to stay enrolled while it is disconnected: 30 days.
 pub const ABSENCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
-/// The bounds of the interval between renewals, each of which is a log entry.
+/// The shortest and the longest interval between two renewals of an agent's enrolment. Each renewal
+/// costs one Raft log entry.
 const RENEWAL_MS_MIN: u64 = 1_000;
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
@@ -72,8 +76,9 @@ pub struct AgentEnrolment {
 }
 
 impl AgentEnrolment {
-    /// Whether the enrolment should be renewed now. `absence_ms` is how long the agent wants to
-    /// stay enrolled while it is away; a changed value makes the renewal due sooner.
+    /// Whether the agent's enrolment should be renewed now. `absence_ms` is how long the agent
+    /// wants to stay enrolled while it is disconnected. If that differs from the stored value, the
+    /// renewal is due sooner.
     pub fn is_due(&self, now: Stamp, absence_ms: u64) -> bool {
         let is_same = self.absence_ms == absence_ms.min(ABSENCE_MS_MAX);
         let interval_ms = if is_same { self.renewal_ms() } else { RENEWAL_MS_MIN };
@@ -89,8 +94,10 @@ impl AgentEnrolment {
         (self.absence_ms / 8).clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
     }
 
-    /// The time until the enrolment expires. Beyond `absence_ms`, it allows for an agent that left
-    /// just before a renewal was due, and for members checking renewals only once a second.
+    /// The time until the agent's enrolment expires. An agent may be disconnected for `absence_ms`,
+    /// and two margins are added to that. One renewal interval covers an agent that left just
+    /// before a renewal. Three seconds cover the delay of members, which check for due renewals
+    /// only once a second.
     fn remaining_ms(&self, now: Stamp) -> u64 {
         let lasts = self.absence_ms + self.renewal_ms() + 3 * RENEWAL_MS_MIN;
         self.renewed.log_ms.saturating_add(lasts).saturating_sub(now.log_ms)
@@ -116,13 +123,14 @@ pub enum AgentEnrolRejection {
     Full,
 }
 
-/// One record of [`Agents`] in a snapshot.
+/// One item of the agent table ([`Agents`]), as it is stored in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     Invitation(Invitation, NodeName),
     Agent(NodeName, Box<AgentEnrolment>),
     Revocations(u64),
-    /// An ended enrolment whose key may return. Written from cluster version 5 on.
+    /// An agent that has expired or was replaced, but may enrol again with the same key. Written
+    /// from cluster version 5 on.
     Former(NodeName, Box<AgentEnrolment>),
     /// An agent that has not enrolled again since a restore. Written from cluster version 5 on.
     Awaited(NodeName, AwaitedAgent),
@@ -133,18 +141,19 @@ pub enum Row {
 #[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
-    /// Another agent has the name. The member proposes the request, and the agent retries until the
-    /// other agent has been replaced.
+    /// Another agent has the requested name. The member proposes the request to Raft, and the
+    /// requesting agent retries until it has replaced the other agent.
     AwaitsName {
         is_returning: bool,
     },
-    /// The member proposes the request, and waits until that log entry is applied.
+    /// The agent may enrol. The member proposes the request to Raft, and waits until that log entry
+    /// is applied.
     MayEnrol,
     Refused(AgentEnrolRejection),
 }
 
-/// A cached copy of the cluster version. It comes from the log and is not part of the replicated
-/// state, so all values compare as equal.
+/// A cached copy of the cluster version, taken from the Raft log. Any two values compare as equal,
+/// so that this cache does not affect comparisons of the replicated state.
 #[derive(Debug, Clone, Copy, Default)]
 struct KnownClusterVersion(u32);
 
@@ -156,18 +165,22 @@ impl PartialEq for KnownClusterVersion {
 
 impl Eq for KnownClusterVersion {}
 
-/// All agents, by name.
+/// The replicated table of agents, by name, and the invitations with which agents enrol.
 ///
-/// Invariants: `roles` has exactly the ids of `invitations`. No key is in both `enrolled` and
-/// `former` under one name. `former` is empty before cluster version 5.
+/// Invariants:
+///
+/// - `roles` has exactly the ids of `invitations`.
+/// - No pair of name and key is in both `enrolled` and `former` (the ended enrolments).
+/// - `former` is empty before cluster version 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agents {
     enrolled: OrdMap<NodeName, AgentEnrolment>,
     invitations: Invitations,
     roles: BTreeMap<InvitationId, NodeName>,
     revocations: u64,
-    /// Ended enrolments whose keys may return (rule 3 of the module). An expired enrolment moves
-    /// here only when its name is taken, or when expired agents are swept from `enrolled`.
+    /// Agents that have expired or were replaced, but may enrol again with their original key and
+    /// invitation. An expired agent stays in `enrolled` until another agent takes its name, or
+    /// expired agents are cleaned up.
     former: OrdMap<(NodeName, PublicKey), AgentEnrolment>,
     awaited: OrdMap<NodeName, AwaitedAgent>,
     version: KnownClusterVersion,
@@ -198,10 +211,10 @@ impl Agents {
         self.invitations.iter().any(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
-    /// Decides on an agent's request to enrol, without changing the state.
+    /// Decides on an agent's request to enrol, without changing the agent table.
     ///
-    /// `enrolled` is the index of the log entry that last enrolled the agent, if it has one.
-    /// `logged` is the time of the last applied entry; `now` may be later.
+    /// `enrolled` is the index of the Raft log entry that last enrolled the agent, if there is one.
+    /// `logged` is the time of the last applied log entry, and `now` may be later.
     pub fn judge(
         &self,
         request: &AgentEnrolRequest,
@@ -213,8 +226,9 @@ impl Agents {
         if let Some(known) = known.filter(|known| Some(known.index) >= enrolled) {
             return AgentVerdict::Enrolled(known);
         }
-        // The enrolment has expired by `now`, but not by the last applied entry. Propose the
-        // renewal, and let the time of its log entry decide.
+        // The agent's enrolment has expired by `now`, but was still valid at the last applied log
+        // entry (`logged`). Propose a renewal, whose own timestamp in the log decides whether it is
+        // too late.
         if self.get(&request.name, request.key, logged).is_some() {
             return AgentVerdict::MayEnrol;
         }
@@ -230,9 +244,10 @@ impl Agents {
         }
     }
 
-    /// Returns the invitation that enrolled a former agent, if the invitation `shown` that the
-    /// agent presents has the same role. The two may differ, because the token in the agent's
-    /// settings may have been replaced since.
+    /// For an agent whose enrolment has ended, returns the invitation that originally enrolled it.
+    /// Returns `None` unless `shown`, the invitation that the agent presents now, is for the same
+    /// role. The two invitations may differ, because the token in the agent's settings may have
+    /// been replaced.
     #[doc(hidden)]
     pub fn invitation_for_return(
         &self,
@@ -244,8 +259,8 @@ impl Agents {
         (self.role_of(shown) == Some(&former.role)).then_some(former.invitation)
     }
 
-    /// Returns the ended enrolment of the requesting key, if the request presents the invitation
-    /// that made that enrolment.
+    /// If the requesting agent was enrolled before and has expired or was replaced, returns that
+    /// old enrolment. The request must present the same invitation that the agent used then.
     fn returning(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
         self.former_of(request, now).filter(|former| Some(former.invitation) == request.invitation)
     }
@@ -292,8 +307,8 @@ impl Agents {
         self.revocations
     }
 
-    /// Checks whether a request would enrol a new or a former key, and returns the invitation that
-    /// it would use.
+    /// Checks whether an agent that is not currently enrolled may enrol, for the first time or
+    /// again. Returns the invitation that it would use.
     pub fn check(
         &self,
         enrol_request: &AgentEnrolRequest,
@@ -305,8 +320,9 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // A key that has already used this invitation is no longer enrolled, as after a
-            // revocation. The token is still in the agent's settings, and must not enrol it again.
+            // If this key has used the invitation before, its enrolment has since ended, as by a
+            // revocation. The agent still has the token in its settings, and must not be able to
+            // enrol again with it.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }
@@ -325,16 +341,17 @@ impl Agents {
         }
     }
 
-    /// Returns the enrolled agent with the request's name and role, if its name is the only
-    /// obstacle to the request.
+    /// Returns the enrolled agent that the requesting agent could replace. That agent must have the
+    /// same name and role, and the name conflict must be the only reason to reject the request.
     pub fn replaceable(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
         let is_taken = matches!(self.check(request, now), Err(AgentEnrolRejection::Name(_)));
         let role = self.role_of(request.invitation?)?;
         self.named(&request.name, now).filter(|agent| is_taken && agent.role == *role)
     }
 
-    /// Applies the log entry at `index`, which gives a name to the requesting agent. Does nothing
-    /// unless the name still belongs to the agent that enrolled at the index `replaced`.
+    /// Applies the Raft log entry at `index`, which enrols the requesting agent in place of another
+    /// agent with the same name. `replaced` is the log index at which that other agent enrolled.
+    /// Does nothing if that agent no longer has the name.
     pub(super) fn replace(
         &mut self,
         request: &AgentEnrolRequest,
@@ -367,7 +384,8 @@ impl Agents {
                 self.enrolled.insert(name.clone(), next);
             }
         } else if let Ok(invitation) = self.check(enrol_request, now) {
-            // A returning agent knows only its old secrets, so keep them.
+            // An agent that enrols again knows only the secrets of its previous enrolment, so keep
+            // them.
             let kept_secrets = self.returning(enrol_request, now).map(|former| former.secrets);
             if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
                 self.drop_expired(now);
@@ -389,8 +407,9 @@ impl Agents {
         }
     }
 
-    /// Ends the enrolment of `name`, and remembers its key as one that may return, if possible.
-    /// Returns whether the name had an enrolment, even an expired one.
+    /// Ends the enrolment of the agent `name`. If the cluster version and the size limit allow,
+    /// keeps it in `former`, so that the agent can enrol again with the same key. Returns whether
+    /// the name had an enrolment, even an expired one.
     fn make_former(&mut self, name: &NodeName) -> bool {
         let Some(ended) = self.enrolled.remove(name) else { return false };
         if self.allows_former_keys() && self.former.len() < AGENTS_MAX {
@@ -399,8 +418,8 @@ impl Agents {
         true
     }
 
-    /// Removes all former enrolments of `name`, so that their keys can't return. Returns one of
-    /// them, if there were any.
+    /// Forgets all ended enrolments of the agent name `name`, so that their keys can't enrol again
+    /// with their old invitations. Returns one of those enrolments, if there were any.
     fn bar_former(&mut self, name: &NodeName) -> Option<AgentEnrolment> {
         let [first, last] = [u8::MIN, u8::MAX].map(|byte| (name.clone(), PublicKey([byte; 32])));
         let keys: Vec<_> = self.former.range(first..=last).map(|(key, _)| key.clone()).collect();
@@ -415,8 +434,9 @@ impl Agents {
         self.drop_unneeded(now);
     }
 
-    /// Drops the former keys whose invitation is closed, and the awaited agents that are no longer
-    /// needed.
+    /// Forgets the ended enrolments that can't be resumed, because their invitation is no longer
+    /// usable. Also forgets the agents from a restored backup that the cluster has stopped waiting
+    /// for.
     fn drop_unneeded(&mut self, now: Stamp) {
         let open =
             self.invitations.iter().filter(|invitation| invitation.closed(now, None).is_none());
@@ -528,7 +548,8 @@ impl Agents {
             let is_former = self.former.contains_key(&(name.clone(), agent.key));
             assert!(!is_former, "no key is both enrolled and former under one name");
         }
-        // The version is not stored, so it is 0 in a state that was just loaded.
+        // Snapshots do not store the cluster version, so 0 means that it is not known yet after
+        // loading.
         if self.version.0 != 0 && !self.allows_former_keys() {
             assert!(self.former.is_empty(), "there are no former keys before cluster version 5");
         }
@@ -540,7 +561,8 @@ impl Agents {
     }
 }
 
-/// The entry for an agent in an invitation's list of users. Agents have no node id, so it is 0.
+/// Returns the entry that records an agent in an invitation's `used_by` list. Agents have no node
+/// id, so the id is 0.
 fn user_of(key: PublicKey) -> (NodeId, PublicKey) {
     (NodeId(0), key)
 }

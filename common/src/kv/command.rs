@@ -21,13 +21,15 @@ use crate::ops::request::{OnceId, Request, RequestTag};
 pub enum Command {
     /// A client's request.
     Asked(Request),
-    /// Advances the log's clock, so that whatever is due expires.
+    /// Does nothing but advance the clock that log entries carry, so that leases and other timed
+    /// items expire even without writes.
     Tick,
-    /// Withdraws a waiting claim to a lock. A claim that was granted meanwhile stays, because its
-    /// holder may already have learned of the grant through another request.
+    /// Removes a client's request for a lock from the lock's queue. If the lock was granted
+    /// meanwhile, the client keeps it, because it may already have learned of the grant through
+    /// another request.
     Withdraw {
         name: Key,
-        /// The token of the claim.
+        /// The token that identifies the lock request to withdraw.
         token: u64,
     },
     /// A member's report on whether it holds keys under a prefix whose mode is about to change.
@@ -37,24 +39,26 @@ pub enum Command {
         node: NodeId,
         has_keys: bool,
     },
-    /// Completes a change of mode, after all members have reported that they hold no affected keys.
+    /// Completes a change of a key prefix's replication mode, after all members have reported that
+    /// they hold no keys that the change affects.
     Agreed {
         /// The index of the log entry that requested the change of mode.
         change: u64,
     },
-    /// Drops the values from the outcomes that are remembered for retries, oldest first, until the
-    /// outcomes take at most this many bytes.
+    /// Shrinks the cache of request results, which is kept for answering retries, to at most this
+    /// many bytes. It drops the values in those results, oldest first.
     ForgetValues(u64),
     /// Records that a joining node has used an invitation.
     Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
-    /// Ends unlogged leases, whose renewals are not in the log. Each comes with the index of its
-    /// last logged grant or renewal, and ends only if that is unchanged. From cluster version 3 on.
+    /// Ends these leases, of the kind whose renewals are not written to the Raft log. Each id comes
+    /// with the log index of the lease's last logged grant or renewal. A lease ends only if that
+    /// index is still current. From cluster version 3 on.
     Expire(Vec<(LeaseId, u64)>),
-    /// Renews all unlogged leases as logged ones, which expire by the log's clock. From cluster
-    /// version 3 on.
+    /// Renews all leases whose renewals were not written to the Raft log. They become logged
+    /// leases, which expire by the clock that log entries carry. From cluster version 3 on.
     LogLeases,
-    /// Makes a member's secret the cluster's secret, if the cluster has none. From cluster version
-    /// 3 on.
+    /// Sets the cluster secret, with which new nodes join, if the cluster has none. The field is
+    /// the hash of the secret that a member was started with. From cluster version 3 on.
     AdoptSecret(Verifier),
     /// Enrols an agent, or renews its enrolment. From cluster version 3 on.
     #[doc(hidden)]
@@ -139,7 +143,8 @@ impl Command {
 }
 
 impl<'a> Proposal<'a> {
-    /// Hashes the command and its `once` id. A retry has the same hash, even through another node.
+    /// Hashes the command and its idempotency key (`once`). A retry has the same hash, even if it
+    /// is sent through another node.
     pub fn hash(&self) -> u64 {
         let once = self.origin.once.as_ref().map_or(0, |id| xxh3_64(id.as_str().as_bytes()));
         xxh3_64_with_seed(self.bytes, once)

@@ -62,7 +62,8 @@ pub struct Event {
     pub kind: EventKind,
     pub revision: u64,
     pub author: Author,
-    /// The time of the change, by the log's clock.
+    /// The time of the change by the Raft log's clock, which never goes back, and stops while the
+    /// cluster is down.
     pub log_ms: u64,
     /// The key's value before the change; `None` if the key did not exist.
     pub before: Option<Item>,
@@ -93,14 +94,18 @@ pub struct History {
     events: Vector<Event>,
     deleted: KeyMap<DeletionRevision>,
     index: HistoryKeyIndex,
-    /// An index from wall-clock time to revision: pairs of a leader's time in ms, and the last
-    /// revision that is not later. Both increase. The newest revision may be missing, and so may
-    /// the revisions just before it whose time is not earlier than its own.
+    /// An index for finding the revision at a wall-clock time. Each pair is a time in ms by a
+    /// leader's clock, and the last revision made at or before that time. Both increase from pair
+    /// to pair.
+    ///
+    /// A revision is indexed only once a change with a later time follows. So the newest revision
+    /// may be missing, as may the revisions just before it whose time is not earlier.
     times: Vector<(u64, u64)>,
     /// The compaction revision: the oldest revision that can be read.
     floor: u64,
     bytes: u64,
-    /// The part of `bytes` that snapshots do not contain.
+    /// The part of the history's size (`bytes`) that snapshots omit. For each change at the
+    /// compaction revision, that is the key's old value and the user who made the change.
     unsaved_bytes: u64,
     /// A running hash of all changes so far, including compacted ones.
     digest: u64,
@@ -109,7 +114,8 @@ pub struct History {
     cluster_version: u32,
 }
 
-/// Ignores `previous`, because the change that it refers to may have been swept already.
+/// Equality ignores `previous`, the revision of the key's previous change. That change may already
+/// have been compacted and removed from memory.
 impl PartialEq for Event {
     fn eq(&self, other: &Self) -> bool {
         let what = |event: &Self| (event.kind, event.revision, event.author.clone(), event.log_ms);
@@ -163,8 +169,8 @@ impl History {
         let set_back =
             last.and_then(|last| set_back_between(last.author.unix_ms, author.unix_ms, revision));
         self.set_back = set_back.or(self.set_back);
-        // Index the previous change by its time only once the time has advanced. Until then, the
-        // entry for this change would replace it anyway.
+        // Add the previous change to the time index only if the new change has a later time.
+        // Otherwise the new change's entry would replace that entry anyway.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         if let Some(last) = last.filter(is_later) {
@@ -187,8 +193,8 @@ impl History {
         let event = self.events.get_mut(at).expect("it was just seen");
         event.kind = kind;
         event.after = after;
-        // Always index a merged change: the key's version may have jumped or restarted, so the rule
-        // of every eighth version could miss it.
+        // The per-key index normally has only every eighth version of a key. Merging two changes
+        // can skip or reset version numbers, so always index a merged change.
         self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
             return;
@@ -215,16 +221,17 @@ impl History {
         self.floor
     }
 
-    /// If a restore has skipped `revision`, returns the next revision that has a change, or else
-    /// `latest`. `revision` must not be below the floor.
+    /// Restoring a backup makes the revision jump. If `revision` lies in such a gap, returns the
+    /// next revision that has a change, or else `latest`. `revision` must not be compacted.
     ///
-    /// The cluster before the restore may have had that revision, with changes that are now lost.
+    /// The cluster before the restore may have used that revision, for changes that are now lost.
     /// The gap begins after the last change of a key in the backup. A gap is recognised only by its
     /// length, so this also works for backups of earlier versions.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
         let is_gap =
             |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
-        // Fast path: if all of history spans too few revisions for a gap, skip the search.
+        // Fast path: a restore skips many revisions. If the whole history spans fewer, it has no
+        // such gap.
         if !is_gap(self.floor, latest) {
             return None;
         }
@@ -247,9 +254,9 @@ impl History {
 
     /// Raises the compaction revision to `floor`. [`Self::sweep`] frees the memory later.
     ///
-    /// The old values that the changes at `floor` replaced stay in memory, for lagging watches.
-    /// Snapshots omit them, because they would be most of the data if that revision removed all
-    /// keys.
+    /// The changes at revision `floor` keep their keys' previous values in memory, for watches that
+    /// lag behind. Snapshots omit those values: if that revision deleted all keys, they would be
+    /// most of the snapshot.
     pub fn compact(&mut self, floor: u64) {
         if floor > self.floor {
             self.floor = floor;
@@ -258,7 +265,8 @@ impl History {
         }
     }
 
-    /// Undoes a compaction. It must be called before any sweep has removed the compacted changes.
+    /// Undoes a compaction, by setting the compaction revision back to `floor`. Call this only
+    /// before [`Self::sweep`] has removed the compacted changes from memory.
     pub(crate) fn lower_floor(&mut self, floor: u64) {
         self.floor = floor;
     }
@@ -290,7 +298,8 @@ impl History {
         is_behind && self.events.get(1).is_some_and(|next| next.revision <= self.floor)
     }
 
-    /// The number of changes in memory, including compacted ones that are not swept yet.
+    /// The number of changes in memory, including compacted ones that [`Self::sweep`] has not freed
+    /// yet.
     pub(crate) fn len(&self) -> usize {
         self.events.len()
     }
@@ -331,17 +340,20 @@ impl History {
         self.events.get(last).map(|event| event.author.unix_ms)
     }
 
-    /// Like [`Self::since`], but skips the first `passed` changes of `revision`.
+    /// Returns the changes from `revision` on, in order, omitting compacted ones. Skips the first
+    /// `passed` changes, so that a reader can resume in the middle of a revision that changed
+    /// several keys.
     pub fn since_amid(&self, revision: u64, passed: usize) -> impl Iterator<Item = &Event> {
         let from = self.position(revision.max(self.floor)) + passed;
         self.events.focus().narrow(from..).into_iter()
     }
 
-    /// Returns the revision of the first change after the time `unix_ms`, by the leaders' clocks,
-    /// or `None` if there is none.
+    /// Returns the revision of the first change after the wall-clock time `unix_ms`, or `None` if
+    /// there is none.
     ///
-    /// Clocks can go back, so this is the change that follows the last one whose time is at most
-    /// `unix_ms`. If that change is compacted, the result is some revision below the floor.
+    /// The leaders' clocks can go back, so "first" means the change that follows the last one whose
+    /// time is at most `unix_ms`. If the wanted change is compacted, the result is some revision
+    /// below the compaction revision.
     pub fn first_behind(&self, unix_ms: u64) -> Option<u64> {
         self.events.back().filter(|newest| newest.author.unix_ms > unix_ms)?;
         let earlier = partition_point(&self.times, |(time, _)| *time <= unix_ms);
@@ -350,8 +362,8 @@ impl History {
         self.events.get(behind).map(|event| event.revision)
     }
 
-    /// Returns the revision after the last change that is older than `log_ms` by the log's clock,
-    /// or 1 if history has no such change.
+    /// Returns the first revision that follows all changes made before the time `log_ms`, by the
+    /// Raft log's clock. Returns 1 if the history has no change that old.
     pub fn first_since(&self, log_ms: u64) -> u64 {
         let older = partition_point(&self.events, |event| event.log_ms < log_ms);
         let last = older.checked_sub(1).and_then(|at| self.events.get(at));
@@ -364,7 +376,8 @@ impl History {
         self.events.get(at).map(|event| event.revision)
     }
 
-    /// The value of a key at `revision`, which must not be below the floor.
+    /// Returns the value that `key` had at `revision`, which must not be older than the compaction
+    /// revision.
     pub fn at<'a>(&'a self, store: &'a Store, key: &Key, revision: u64) -> Option<&'a Item> {
         let held = store.get(key);
         let last = self.last_change(key, held);
@@ -395,8 +408,9 @@ impl History {
         stretches.flatten()
     }
 
-    /// Returns the positions of the changes of `key` from the revision `from` on, newest first, as
-    /// arguments for [`Self::since_amid`].
+    /// Locates the changes of `key` from the revision `from` on, newest first. Each result is the
+    /// change's revision, and the number of changes before it in that revision.
+    /// [`Self::since_amid`] takes such a pair.
     pub(super) fn positions_of(
         &self,
         store: &Store,
@@ -407,7 +421,8 @@ impl History {
         self.chain(key, from, last).map(|(passed, event)| (event.revision, passed))
     }
 
-    /// Returns the deleted keys that history still knows with `prefix`, from `start` on.
+    /// Returns the deleted keys that begin with `prefix`, in key order from `start` on. Only keys
+    /// whose deletion is still in the history are included.
     pub fn deleted<'a>(
         &'a self,
         prefix: &'a str,
@@ -420,7 +435,8 @@ impl History {
         &self.deleted
     }
 
-    /// The revision of the last change of `key`, whose current item is `held`; 0 if it is unknown.
+    /// The revision of the last change of `key`, or 0 if it is unknown. `held` is the key's current
+    /// value in the store, or `None` if the key does not exist.
     fn last_change(&self, key: &Key, held: Option<&Item>) -> u64 {
         held.map_or_else(
             || self.deleted.get(key).map_or(0, |deletion| deletion.0),
@@ -428,8 +444,9 @@ impl History {
         )
     }
 
-    /// The changes of `key` from the revision `from` up to its next indexed change, newest first.
-    /// `last` is the revision of the key's last change.
+    /// Returns the first few changes of `key` at or after the revision `from`, newest first. They
+    /// end at the next change that the sparse per-key index has, or else at `last`, the revision of
+    /// the key's last change.
     fn first_changes_since<'a>(
         &'a self,
         key: &Key,
@@ -440,8 +457,8 @@ impl History {
         self.chain(key, from, self.index.next(key, from).unwrap_or(last)).map(|(_, event)| event)
     }
 
-    /// Follows the changes of `key` back from the revision `last` to the revision `from`. Each
-    /// comes with the number of changes that precede it in its revision.
+    /// Iterates over the changes of `key`, newest first, from the revision `last` back to the
+    /// revision `from`. Each change comes with its position among the changes of the same revision.
     fn chain<'a>(
         &'a self,
         key: &Key,
@@ -537,7 +554,9 @@ impl History {
 }
 
 impl Event {
-    /// Adds this change to the sparse index, if it is one of those that the index must have.
+    /// Adds this change to the per-key index if needed. The index is sparse: it has about every
+    /// eighth change of a key, and the changes that could not be found quickly within a large
+    /// revision.
     fn add_to_index(&mut self, index: &mut HistoryKeyIndex) {
         let [before, after] =
             [&self.before, &self.after].map(|item| item.as_ref().map(|item| item.version));
@@ -546,8 +565,9 @@ impl Event {
         }
     }
 
-    /// The size of a change without its actor and old value. Members of all versions must agree on
-    /// it, so it counts the key's length only for binary keys, which may be long.
+    /// The estimated size of a change in bytes, without its user and the key's old value. Members
+    /// of all releases must compute the same size. So the key's length is added only for binary
+    /// keys, which may be long.
     fn base_weight(&self) -> u64 {
         CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
     }

@@ -20,23 +20,26 @@ use crate::history::{Action, Operation, Outcome};
 use super::judge;
 use super::search::LinearizationResult;
 
-/// The most rows that an explanation shows. The last ones are kept, since they have the
-/// contradiction.
+/// The most operations that the report of a linearizability violation lists. The latest operations
+/// are kept, because the violation is among them.
 const ROWS_MAX: usize = 40;
 
-/// The limit on search steps for dropping single answers, the phase that searches most often. It
-/// takes a few seconds in a debug build.
+/// The most search steps spent on shrinking a linearizability counterexample by dropping single
+/// answers. That phase of shrinking repeats the search most often. This many steps take a few
+/// seconds in a debug build.
 const CORE_STEPS_MAX: u64 = 100_000;
 
 /// Explains why one key's operations are not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub key: String,
-    /// The client whose answer fits into no order, and when the answer arrived.
+    /// The first answer that makes the history non-linearizable: the client that received it, and
+    /// when.
     pub last: (usize, Duration),
     /// Values that were read although no write can have stored them.
     pub invented: Vec<String>,
-    /// The contradicting operations, and others that give context, in the order of invocation.
+    /// The operations that together violate linearizability, plus others that give context, in the
+    /// order of invocation.
     pub rows: Vec<Row>,
     /// The number of earlier rows that are not shown.
     pub left_out: usize,
@@ -46,9 +49,10 @@ pub struct Explanation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     pub operation: Operation,
-    /// Whether the operation's answer is part of the contradiction.
+    /// Whether this operation's answer is one of the few that together violate linearizability.
     pub is_core: bool,
-    /// Whether the operation wrote a value that one of the contradicting answers has seen.
+    /// Whether this operation wrote a value that was read by one of the operations that violate
+    /// linearizability.
     pub is_origin: bool,
 }
 
@@ -120,8 +124,8 @@ fn written(operation: &Operation) -> Option<&str> {
     operation.action.value().filter(|_| operation.outcome != Outcome::Failed)
 }
 
-/// The operations of a key that are not linearizable. Its methods refer to an answer by the index
-/// of its operation.
+/// A non-linearizable history of one key, which is being shrunk for the error report. The methods
+/// identify each answer by the index of its operation in `operations`.
 #[derive(Debug, Clone, Copy)]
 struct Counterexample<'a> {
     operations: &'a [&'a Operation],
@@ -129,7 +133,8 @@ struct Counterexample<'a> {
 }
 
 impl Counterexample<'_> {
-    /// Returns the answers in order of arrival, up to the first one that makes an order impossible.
+    /// Finds the shortest prefix of the history that is not linearizable. Returns the indexes of
+    /// its operations, in the order in which they were answered.
     fn shortest_prefix(&self) -> Vec<usize> {
         let positions = 0..self.operations.len();
         let mut answers: Vec<_> =
@@ -149,8 +154,9 @@ impl Counterexample<'_> {
         answers
     }
 
-    /// Finds the latest start time from which `answers` still contradict each other. Returns the
-    /// answers from then on, and that time.
+    /// Shrinks a non-linearizable set of `answers` by dropping as much of its beginning as
+    /// possible. Returns the remaining answers, which are still not linearizable, and the time at
+    /// which they begin.
     fn shortest_suffix(&self, mut answers: Vec<usize>) -> (Vec<usize>, Duration) {
         let operation = |position: &usize| self.operations[*position];
         answers.sort_by_key(|position| operation(position).invoked);
@@ -176,8 +182,9 @@ impl Counterexample<'_> {
         (answers, beginnings[wrong])
     }
 
-    /// Removes every answer that the contradiction does not need, or fewer if the steps run out.
-    /// Large chunks are tried first, since nearly all answers can be removed.
+    /// Shrinks a non-linearizable set of `answers` by dropping each answer without which the set is
+    /// still not linearizable. Stops early if the budget of search steps runs out. Tries to drop
+    /// large chunks first, since nearly all answers can be dropped.
     fn core(&self, mut answers: Vec<usize>, from: Duration) -> Vec<usize> {
         let mut steps_left = CORE_STEPS_MAX.min(self.steps_max);
         let mut part = answers.len().div_ceil(2);

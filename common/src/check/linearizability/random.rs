@@ -11,18 +11,26 @@ use crate::history::{Action, Answer, Observed, Outcome};
 
 use super::*;
 
-/// The random numbers for an operation: its key, its kind, the time since the previous one took
-/// effect, how long before and after that it begins and ends, and whether it is answered.
+/// The random inputs for one test operation, in this order:
+///
+/// - its key;
+/// - its kind, such as put or get;
+/// - the time between the previous operation's effect and its own;
+/// - how long before its effect it is invoked;
+/// - how long after its effect it returns;
+/// - a number that decides whether it is answered.
 type RandomOperationParams = (usize, u8, u64, u64, u64, u8);
 
 fn draw(keys: usize, span: u64) -> impl Strategy<Value = RandomOperationParams> {
     (0..keys, 0..10_u8, 1..10_u64, 0..span, 0..span, 0..20_u8)
 }
 
-/// What clients of an atomic register see: operations take effect one after another.
+/// Builds a linearizable history from random inputs, by applying the operations one after another
+/// to an in-memory register for each key.
 fn of_register(draws: &[RandomOperationParams]) -> Vec<Operation> {
     let mut keys = vec![None; 10];
-    // The start time allows the first operation to begin before it takes effect.
+    // Start above zero, because an operation's invocation time is computed by subtracting from
+    // `now`.
     let mut now = 1_000;
     let mut operations = Vec::new();
     for (number, &(key, kind, gap, before, after, outcome_draw)) in draws.iter().enumerate() {
@@ -83,7 +91,8 @@ fn make_stale(operations: &mut [Operation]) -> bool {
     false
 }
 
-/// Whether there is an order by the definition of Herlihy and Wing: tries all of them.
+/// Whether the operations `left` are linearizable (Herlihy and Wing) for a key that starts with
+/// `value`. Tries every order by brute force.
 fn has_order(left: &[&Operation], value: Option<&str>) -> bool {
     if left.iter().all(|operation| operation.answer().is_none()) {
         return true;
@@ -109,7 +118,8 @@ fn has_order(left: &[&Operation], value: Option<&str>) -> bool {
     })
 }
 
-/// Operations of one key with arbitrary answers. Values are those of the first puts.
+/// Generates a few operations on one key with arbitrary answers, which need not be linearizable.
+/// Gets and swaps see values that the first four operations could have written.
 fn anything() -> impl Strategy<Value = Vec<Operation>> {
     let one = (0..10_u8, 0..4_usize, 0..12_u64, 0..6_u64, 0..4_u8);
     prop::collection::vec(one, 1..8).prop_map(|draws| {
@@ -162,7 +172,8 @@ proptest! {
 proptest! {
     #![proptest_config(crate::test_sampling::cases(4_000))]
 
-    /// The reductions before and during the search do not change the result.
+    /// The optimized linearizability checker gives the same result as a brute-force search of all
+    /// orders.
     #[test]
     fn the_search_finds_what_trying_everything_finds(operations in anything()) {
         let all: Vec<&Operation> = operations.iter().collect();

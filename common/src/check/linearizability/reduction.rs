@@ -28,11 +28,15 @@ use std::time::Duration;
 
 use crate::history::{Action, Answer, Observed, Operation, Outcome};
 
-/// The operations of one key, reduced to the blocks that the search must order, and the optional
-/// operations that it may use.
+/// One key's history, prepared for the linearizability search. It consists of blocks (groups of
+/// operations that must be adjacent), and of unanswered puts and deletes, which the search may use
+/// or leave out.
 ///
-/// Invariants: `blocks` are sorted by deadline; `release_min[i]` is the earliest release of block
-/// `i` and all later ones; the optional operations are sorted by invocation.
+/// Invariants:
+///
+/// - `blocks` is sorted by `deadline`.
+/// - `release_min[i]` is the earliest `release` in `blocks[i..]`.
+/// - The unanswered operations are sorted by invocation time.
 #[derive(Debug)]
 pub(super) struct ReducedHistory {
     /// Whether the key's initial state is unknown, so that it may exist at the start.
@@ -43,22 +47,25 @@ pub(super) struct ReducedHistory {
     pub(super) optional_deletes: Vec<Duration>,
 }
 
-/// Operations that are adjacent in every valid order, such as a put and the gets that saw its
-/// value.
+/// A group of operations that are adjacent in every linearization, such as a put and the gets that
+/// saw its value.
 ///
-/// Block A can precede block B unless B's `deadline` is before A's `release`. For a single
-/// operation, these are its return and its invocation. If a put's value was seen for a long time,
-/// the block's deadline is before its own release, which is harmless.
+/// `release` is the group's latest invocation, and `deadline` is its earliest return. Block A can
+/// precede block B unless B's `deadline` is before A's `release`. A block's own `deadline` may be
+/// before its `release`, as when a get begins after the put has returned.
 #[derive(Debug)]
 pub(super) struct LinearizationBlock {
     pub(super) kind: LinearizationBlockKind,
-    /// The latest invocation time of the block's operations.
+    /// When the last of this block's operations was invoked. Any operation outside the block that
+    /// returned earlier must be linearized before the block.
     pub(super) release: Duration,
-    /// The earliest return time of the block's operations.
+    /// When the first of this block's operations returned. Any operation outside the block that was
+    /// invoked later must be linearized after the block.
     pub(super) deadline: Duration,
 }
 
-/// Whether a block needs the key to exist, and whether the key exists after it.
+/// How a group of operations (a block) in a linearization depends on the key's existence, and how
+/// it changes that existence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationBlockKind {
     /// A put and its gets: afterwards the key exists.
@@ -69,14 +76,16 @@ pub(super) enum LinearizationBlockKind {
     Void,
 }
 
-/// The write of one value and the reads that saw it, collected to form a block.
+/// The write of one value and the reads that saw that value. The linearizability checker orders
+/// them as one unit.
 #[derive(Debug, Default)]
 struct OperationsOnValue<'a> {
-    /// When the write of this value was invoked; `None` if no such write has been found.
+    /// When the write of this value was invoked; `None` while only reads of the value have been
+    /// found in the history.
     put: Option<Duration>,
     release: Duration,
-    /// The earliest return of these operations; `None` until an answer shows that the write took
-    /// effect.
+    /// The earliest time at which the write of this value, or a read of it, returned. `None` until
+    /// some answer shows that the write took effect.
     deadline: Option<Duration>,
     /// If the write is a swap, the value that it replaces.
     from: Option<&'a str>,
@@ -90,12 +99,14 @@ impl OperationsOnValue<'_> {
 }
 
 impl ReducedHistory {
-    /// Reduces one key's operations to blocks. An operation whose entry in `believed` is false
-    /// counts as unanswered. If `from` is above zero, operations answered before that time are left
-    /// out, and the key may start with any value.
+    /// Prepares one key's operations for the linearizability search, by grouping those that must be
+    /// adjacent into blocks.
     ///
-    /// Returns `None` if there is obviously no order: a get saw a value that was put only after the
-    /// get returned, or two blocks must each precede the other.
+    /// Operation `i` is treated as unanswered if `believed[i]` is false. If `from` is above zero,
+    /// operations answered before that time are left out, and the key may start with any value.
+    ///
+    /// Returns `None` if the history is obviously not linearizable: a get saw a value that was put
+    /// only after the get returned, or two blocks must each precede the other.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
         let may_exist_at_start = from > Duration::ZERO;
         let mut pieces = KeyOperationsByOutcome::default();
@@ -111,7 +122,9 @@ impl ReducedHistory {
             mut optional_puts,
             mut optional_deletes,
         } = pieces;
-        // Do this before choosing the optional puts: a put whose value a swap has seen did happen.
+        // A successful swap proves that the value it replaced was stored. Record that first, so
+        // that the loop below does not treat the put of that value as one that may never have
+        // happened.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
             confirm_swapped_values(value, &mut clusters, may_exist_at_start)?;
         }
@@ -135,11 +148,13 @@ impl ReducedHistory {
     }
 }
 
-/// The operations of a key, grouped by what they show.
+/// One key's operations, sorted into groups for the linearizability search: by the value that they
+/// wrote or read, or separately if they involve no value.
 #[derive(Debug, Default)]
 struct KeyOperationsByOutcome<'a> {
     clusters: BTreeMap<&'a str, OperationsOnValue<'a>>,
-    /// The blocks that involve no value: deletes, and gets that found nothing.
+    /// One entry for each answered operation that involves no value: a delete, or a get that found
+    /// nothing.
     blocks: Vec<LinearizationBlock>,
     optional_puts: Vec<Duration>,
     optional_deletes: Vec<Duration>,
@@ -179,8 +194,9 @@ impl<'a> KeyOperationsByOutcome<'a> {
     }
 }
 
-/// Builds the blocks of the values that were stored, joining two if a swap replaced one value with
-/// the other. Returns `None` if the swaps contradict each other.
+/// Builds a block (operations that must be adjacent in a linearization) from the write and the
+/// reads of each stored value. If a swap replaced one value with another, both values share a
+/// block. Returns `None` if the swaps contradict each other.
 fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<LinearizationBlock>> {
     let is_there = |cluster: &OperationsOnValue<'_>| cluster.deadline.is_some();
     let mut next = BTreeMap::new();
@@ -207,13 +223,16 @@ fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<Lineariz
         }
         blocks.push(LinearizationBlock { kind: LinearizationBlockKind::Write, release, deadline });
     }
-    // A swap that no chain has reached is part of a cycle of swaps, which can't have a first value.
+    // The loop followed each chain of swaps from the put that began it. If it missed a swap, then
+    // swaps replaced each other's values in a cycle, which is impossible.
     (joined == next.len()).then_some(blocks)
 }
 
-/// If a swap to `value` took effect, it saw the previous value, so marks that value as stored too,
-/// and so on back. Returns `None` if no operation wrote such a value, unless the key may start with
-/// any value.
+/// Marks the values that `value` replaced through a chain of swaps as certainly stored: a swap that
+/// took effect proves that the key held the swap's old value.
+///
+/// Returns `None` if no operation wrote one of those old values, unless `may_exist_at_start` allows
+/// the key to start with any value.
 fn confirm_swapped_values<'a>(
     value: &str,
     clusters: &mut BTreeMap<&'a str, OperationsOnValue<'a>>,
@@ -238,9 +257,9 @@ fn confirm_swapped_values<'a>(
     Some(())
 }
 
-/// Whether there are two blocks that must each precede the other. This finds stale reads, where
-/// another put lies between a put and its get. It avoids the search, which could take long after
-/// many correct operations.
+/// Whether two blocks (groups of adjacent operations) must each precede the other, so that no
+/// linearization exists. A stale read causes this: another put lies between a put and its get. This
+/// check is a shortcut, because the full search could take long to find the same violation.
 fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
@@ -249,8 +268,8 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     });
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
-        // Count the earlier blocks that must precede `block`, because their deadline is before its
-        // release.
+        // Count the blocks that must precede `block`: one of their operations returned (`deadline`)
+        // before one of `block`'s operations was invoked (`release`).
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::reduction::{LinearizationBlockKind, ReducedHistory};
 
-/// The result of a search.
+/// The result of searching for a linearization of one key's operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationResult {
     /// The operations have a valid order.
@@ -31,11 +31,12 @@ pub(super) enum LinearizationResult {
     OutOfSteps,
 }
 
-/// The set of blocks that an incomplete order has placed, by index.
+/// The blocks (groups of adjacent operations) that a partial linearization contains, by index. This
+/// is the set of linearized operations in Lowe's algorithm.
 ///
-/// Invariant: the block `all_before` is not placed, but all blocks before it are; `beyond` has the
-/// placed ones after it. This is Lowe's set of linearized operations. It is small, because only
-/// blocks that are concurrent with `all_before` can be in `beyond`.
+/// Invariant: the set has all indexes below `all_before`, lacks `all_before` itself, and keeps
+/// higher indexes in `beyond`. `beyond` stays small, because it can hold only blocks that are
+/// concurrent with the block `all_before`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LinearizedBlocks {
     all_before: usize,
@@ -51,38 +52,40 @@ impl LinearizedBlocks {
     }
 }
 
-/// A prefix of an order, which the search tries to extend.
+/// The beginning of a possible linearization, which the search tries to extend to all operations.
 #[derive(Debug, Clone, Default)]
 struct PartialLinearization {
     state: LinearizationSearchState,
     used: OptionalOpsUsed,
 }
 
-/// The placed blocks, and whether the key exists after them. These decide which blocks can follow.
+/// The state of the linearizability search: which operations are already ordered, and whether the
+/// key exists after them. This decides which operations can come next.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LinearizationSearchState {
     linearized: LinearizedBlocks,
     is_present: bool,
 }
 
-/// How many unanswered puts and deletes an incomplete order has placed. Having used fewer is never
-/// worse.
+/// How many unanswered puts and deletes a partial linearization assumes to have taken effect. Lower
+/// counts are never worse, because they leave more of these operations to explain later answers.
 #[derive(Debug, Clone, Copy, Default)]
 struct OptionalOpsUsed {
     puts: usize,
     deletes: usize,
 }
 
-/// The states that the search has reached, each with the lowest counts of optional operations that
-/// led to it.
+/// The states that the linearizability search has already visited, so that it can skip repeats.
+/// Each state has the lowest counts of unanswered puts and deletes that were needed to reach it.
 #[derive(Debug, Default)]
 struct VisitedStates {
     reached: BTreeMap<LinearizationSearchState, Vec<OptionalOpsUsed>>,
 }
 
 impl VisitedStates {
-    /// Records `progress`, and returns whether it is worth exploring. It is not if its state was
-    /// already reached with no more optional puts and no more optional deletes.
+    /// Records a partial linearization as visited, and returns whether the search should explore
+    /// it. Returns `false` if the search has already reached the same state using at most as many
+    /// unanswered puts and at most as many unanswered deletes.
     fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
@@ -101,8 +104,8 @@ impl VisitedStates {
     }
 }
 
-/// Searches for an order of all blocks. Each incomplete order that it expands uses one of
-/// `steps_left`.
+/// Searches depth-first for a linearization of `reduced`. Decrements `steps_left` for each partial
+/// linearization that it extends, and gives up at zero.
 pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> LinearizationResult {
     let mut stack = vec![PartialLinearization::default()];
     if reduced.may_exist_at_start {
@@ -125,8 +128,9 @@ pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> Lineariz
     LinearizationResult::NoOrder
 }
 
-/// The blocks to try next, at most one of each kind, and the time by which the next operation must
-/// have been invoked.
+/// The blocks (groups of adjacent operations) that the linearizability search tries to append next,
+/// at most one of each kind. An unanswered put or delete may be appended only if it was invoked by
+/// `deadline`.
 #[derive(Debug, Default)]
 struct LinearizationCandidates {
     write: Option<usize>,
@@ -140,8 +144,10 @@ impl LinearizationCandidates {
         let first = linearized.all_before;
         let others = first + 1..reduced.blocks.len();
         let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
-        // A block can be next only if its release is not after any other unplaced block's deadline.
-        // So the first block is compared with the second deadline, and all others with the first.
+        // A block can come next only if all its operations were invoked (`release`) by the time
+        // that any other remaining block had an answer (`deadline`). Blocks are sorted by
+        // `deadline`, so the limit for `first` is the second block's, and the limit for all others
+        // is `first`'s.
         let deadline = reduced.blocks[first].deadline;
         let second_deadline =
             others.peek().map_or(Duration::MAX, |block| reduced.blocks[*block].deadline);
@@ -156,8 +162,9 @@ impl LinearizationCandidates {
         candidates
     }
 
-    /// Makes `block` the candidate of its kind, if there is none yet and its release is at most
-    /// `release_max`. Blocks must be passed in the order of their deadlines.
+    /// Chooses `block` as the next one of its kind for the linearizability search to try, unless
+    /// one is chosen already or an operation in `block` was invoked after `release_max`. Call this
+    /// in ascending order of the blocks' `deadline`.
     fn consider(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
         let candidate = match reduced.blocks[block].kind {
             LinearizationBlockKind::Write => &mut self.write,
@@ -171,7 +178,8 @@ impl LinearizationCandidates {
 }
 
 impl PartialLinearization {
-    /// Returns the extensions of this order that are worth trying, the most promising last.
+    /// Returns the ways to extend this partial linearization by one block of operations. The most
+    /// promising is last, so that the search pops it from its stack first.
     fn next(&self, reduced: &ReducedHistory) -> Vec<Self> {
         let Self { state: LinearizationSearchState { linearized, is_present }, used } = self;
         let candidates = LinearizationCandidates::of(reduced, linearized);
@@ -199,8 +207,8 @@ impl PartialLinearization {
             let used = OptionalOpsUsed { deletes: used.deletes + 1, ..*used };
             next.push((block, self.append(block, false, used)));
         }
-        // This sorting affects only speed: prefer few optional operations, and then early
-        // deadlines.
+        // This order affects only the search's speed. Prefer extensions that use few unanswered
+        // operations, and then those whose new block was answered earliest.
         next.sort_by_key(|(block, after)| Reverse((after.used.puts + after.used.deletes, *block)));
         next.into_iter().map(|(_, after)| after).collect()
     }

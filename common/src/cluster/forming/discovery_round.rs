@@ -13,7 +13,8 @@ use crate::cluster::forming::{
 /// have several addresses.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
-/// One discovery round: the addresses to contact, and the answer from each.
+/// One discovery round, in which a node without a cluster asks other nodes about theirs. It holds
+/// the addresses to contact, and the answer from each.
 ///
 /// Invariant: an address that has not answered counts as unreachable.
 #[derive(Debug)]
@@ -24,8 +25,8 @@ pub struct Round {
     unasked: Vec<String>,
 }
 
-/// Why an address is contacted. The variants are in ascending order of how much a missing answer
-/// matters.
+/// Why an address is contacted during cluster discovery. The order matters: the later the variant,
+/// the more cases in which a missing answer keeps this node from creating a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DiscoveryAddressSource {
     InitialMember,
@@ -36,10 +37,11 @@ enum DiscoveryAddressSource {
 /// The result of contacting one address during discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiscoveryProbeResult {
-    /// Another node that has proven the secret, with the contacts that it remembers.
+    /// The address belongs to another node that knows the cluster secret. That node has described
+    /// itself, and listed further nodes to contact.
     Node(DiscoveryNodeInfo, Vec<BootstrapContact>),
     Itself,
-    /// A node that does not know the secret.
+    /// The address belongs to a node that does not know this node's cluster secret.
     Stranger {
         has_cluster: bool,
     },
@@ -60,12 +62,12 @@ impl Round {
         round
     }
 
-    /// Returns what this node reports about itself in the round's requests.
+    /// Returns the description of this node that it sends to other nodes in this discovery round.
     pub fn card(&self) -> &DiscoveryNodeInfo {
         &self.own
     }
 
-    /// Returns the number of addresses in the round.
+    /// Returns how many addresses this discovery round has, whether or not they were contacted yet.
     pub fn size(&self) -> usize {
         self.results.len()
     }
@@ -82,13 +84,14 @@ impl Round {
             .or_insert((DiscoveryAddressSource::Seed, DiscoveryProbeResult::Unreachable(reason)));
     }
 
-    /// Takes the next address to contact. Answers may add more addresses, even after `None`.
+    /// Takes the next address to contact in this discovery round. `None` is not final, because an
+    /// answer that arrives later may add more addresses.
     pub fn take_unasked(&mut self) -> Option<String> {
         self.unasked.pop()
     }
 
-    /// Records the result of contacting `address`, and adds the contacts in its answer to the
-    /// round.
+    /// Records the result of contacting `address`. If the answer names further nodes, they are
+    /// queued to be contacted in this discovery round.
     pub fn record(&mut self, address: &str, mut result: DiscoveryProbeResult) {
         if let DiscoveryProbeResult::Node(_, contacts) = &mut result {
             for contact in std::mem::take(contacts) {
@@ -115,9 +118,11 @@ impl Round {
         })
     }
 
-    /// Returns the verdict that follows from the clusters found, or `None` if no node has a
-    /// cluster. A cluster claimed by a node without the secret prevents creating a cluster, but not
-    /// joining another one.
+    /// Decides whether to join or to wait, if this discovery round has found existing clusters.
+    /// Returns `None` if it has found none.
+    ///
+    /// A node with a different secret may also claim to have a cluster. That keeps this node from
+    /// creating a cluster, but not from joining another.
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
         let mut clusters = BTreeMap::new();
         let mut accepting = Vec::new();
@@ -146,20 +151,21 @@ impl Round {
         }))
     }
 
-    /// Returns a description of a seed or candidate that has sent no [`DiscoveryNodeInfo`], if
-    /// there is one.
+    /// Describes one address that gave no valid answer in this discovery round, if any. Considers
+    /// the addresses of `--join`, and those of nodes that are trying to create the cluster.
     pub(super) fn silent_seed(&self) -> Option<String> {
         self.silent(DiscoveryAddressSource::Seed)
     }
 
-    /// Returns a description of a candidate that has not answered, if there is one. That candidate
-    /// may have created a cluster.
+    /// Describes one node that was trying to create the cluster and gave no valid answer in this
+    /// discovery round, if any. That node may have created a cluster by now.
     pub(super) fn silent_candidate(&self) -> Option<String> {
         self.silent(DiscoveryAddressSource::Candidate)
     }
 
-    /// Describes one address, with a source of at least `least`, that has sent no node info. An
-    /// address with a wrong secret is preferred, because waiting does not fix that.
+    /// Describes one address that is unreachable or has a different secret, for a message to the
+    /// operator. Ignores addresses whose source sorts before `least`. A different secret is
+    /// reported first, because waiting does not fix it.
     fn silent(&self, least: DiscoveryAddressSource) -> Option<String> {
         let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, result))| match result {

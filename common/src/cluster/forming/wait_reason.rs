@@ -2,8 +2,8 @@
 
 use crate::identity::{ClusterId, NodeName};
 
-/// Why a node neither joins nor creates a cluster. An `Option<String>` field describes a seed that
-/// has not answered, if there is one.
+/// Why a node neither joins nor creates a cluster. In variants with an `Option<String>`, that field
+/// describes an address to contact, such as one from `--join`, that gave no valid answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapWaitReason {
     #[error(
@@ -59,7 +59,8 @@ pub enum BootstrapWaitReason {
 }
 
 impl BootstrapWaitReason {
-    /// Returns whether this wait also occurs when correctly configured machines form a cluster.
+    /// Returns whether this reason for waiting is normal while correctly configured machines form a
+    /// cluster.
     pub fn is_expected(&self) -> bool {
         use BootstrapWaitReason::{First, Init, Joining, Missing, UnknownSecret};
         matches!(self, Init(_) | Missing(..) | First(_) | Joining(_) | UnknownSecret(_))

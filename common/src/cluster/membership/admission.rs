@@ -44,15 +44,16 @@ impl Membership {
         Member { id: self.config.node, name, address, epoch, keys }
     }
 
-    /// Handles the welcome by which another member confirms that this node is a member.
+    /// Handles a member's answer that accepts this node's request to join the cluster.
     pub(crate) fn join(&mut self, now: Time, welcome: Welcome) {
         let Welcome { cluster, mode, mut host } = welcome;
         if self.cluster.is_none() {
             self.config.mode = mode;
             self.enter(now, cluster);
         }
-        // The welcoming member may have replaced an older member with the same name while this node
-        // was away. Raise its epoch so that its record wins.
+        // While this node was away, `host` may have taken over the name of another member. Raise
+        // the version (`epoch`) of `host`'s entry, so that it replaces that member's entry in the
+        // list.
         if let Some(holder) = self.members.named(&host.name)
             && ![host.id, self.config.node].contains(&holder.id)
             && !self.is_connected(holder.id)
@@ -108,8 +109,8 @@ impl Membership {
         self.learn_of(self.record_of(hello));
     }
 
-    /// Merges the member record from the hello of a member that has just connected. If the record
-    /// is newer, that member itself brings it to all other members.
+    /// Updates the member list from the hello of a member that has just connected. That member is
+    /// itself responsible for bringing its new entry to all other members.
     pub(super) fn merge_hello(&mut self, hello: Hello) {
         if self.merge_member(&self.record_of(hello)) {
             self.pass_on_members();
@@ -119,7 +120,8 @@ impl Membership {
     fn record_of(&self, hello: Hello) -> Member {
         let after_holder = match self.members.named(&hello.name) {
             Some(known) if known.id != hello.node => known.epoch + 1,
-            // The node has restarted at another address before it learned that it had joined.
+            // The joining node was already admitted, but restarted at another address before it
+            // learned that. Raise the version (`epoch`) of its entry, so that the new address wins.
             Some(known) if hello.cluster.is_none() && known.address != hello.address => {
                 known.epoch + 1
             }
@@ -166,9 +168,11 @@ impl Membership {
         has_changed
     }
 
-    /// Saves a membership change that another node has made. With probing, that node makes sure
-    /// that all members get the change, and each probe compares the member lists. Without probing,
-    /// each receiver forwards the change to all its peers.
+    /// Saves a membership change that another node has made, and forwards it to all peers if
+    /// needed.
+    ///
+    /// Forwarding is not needed while SWIM-style probing is active. The node that made the change
+    /// then makes sure that all members get it, and each probe compares the member lists.
     fn pass_on_members(&mut self) {
         if self.is_probed {
             self.mark_members_changed();

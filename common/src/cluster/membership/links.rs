@@ -11,8 +11,9 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::time::Time;
 
-/// For how many election timeouts a node keeps its links alive while its messages wait for its
-/// disk.
+/// While a node waits for its disk to save the membership, it holds back its messages and sends
+/// only keep-alives. After this many election timeouts it stops the keep-alives, so that its peers
+/// treat it as failed.
 const SAVING_TIMEOUTS_MAX: u32 = 10;
 
 /// A connected peer.
@@ -72,7 +73,8 @@ impl MemberLinks {
         self.links.iter().map(|(peer, link)| (*peer, link))
     }
 
-    /// Records that the member list has changed, so that no peer is known to have the current one.
+    /// Marks every peer as possibly lacking this node's member list. Call this when the list has
+    /// changed.
     pub(super) fn mark_members_stale(&mut self) {
         for link in self.links.values_mut() {
             link.same_members = false;
@@ -101,13 +103,14 @@ impl Membership {
         self.links.all()
     }
 
-    /// Returns how many links have ended so far. As long as the count stays the same, no peer has
-    /// disconnected.
+    /// Returns how many connections to peers have ended so far. Callers compare two readings to
+    /// find out whether a peer has disconnected in between.
     pub(crate) fn links_ended(&self) -> u64 {
         self.links.ended
     }
 
-    /// Records that a message of any mode has arrived from `peer`.
+    /// Records that a message of any kind has arrived from `peer`, which shows that the peer is
+    /// alive.
     pub(crate) fn touch(&mut self, now: Time, peer: NodeId) {
         self.links.contact.insert(peer, now);
     }
@@ -197,7 +200,8 @@ impl Membership {
         }
     }
 
-    /// Does the periodic work, once per heartbeat or once per round of the prober.
+    /// Finishes a pending key rotation if possible, and signals that heartbeats are due. Runs once
+    /// per heartbeat interval, or once per round of probes if probing has replaced the heartbeats.
     pub(crate) fn on_round(&mut self, now: Time) {
         self.finish_key_rotation_if_ready();
         self.actions.push(MembershipAction::Notify(now, MembershipEvent::Beat));
@@ -210,8 +214,8 @@ impl Membership {
             && now.since(self.sent_at) >= self.config.election_timeout * SAVING_TIMEOUTS_MAX
     }
 
-    /// Stops the heartbeats for good, because probing takes over. Returns the connected peers with
-    /// their timing.
+    /// Stops the regular heartbeats for good, because SWIM-style probes now detect failures.
+    /// Returns the connected peers, each with its heartbeat interval and timeout.
     pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, PeerTiming)> {
         self.is_probed = true;
         self.is_view_stale = true;

@@ -45,9 +45,11 @@ impl Membership {
         }
     }
 
-    /// Checks whether a joining node must wait because it has the name of an absent member, and
-    /// returns `true` if so. The node gets the name only after it has answered at its own address,
-    /// because its hello could be an old one, and the absent member could be its successor.
+    /// Returns `true` if a joining node must wait because it has the name of an absent member.
+    ///
+    /// The node gets the name only after it has answered a connection to its own address. That
+    /// check is needed because `hello` could be stale: the absent member may be the one that
+    /// replaced its sender.
     ///
     /// # Errors
     ///
@@ -119,8 +121,8 @@ impl Membership {
         }))
     }
 
-    /// Stops this node if it was removed. In a cluster with a Raft log, this does nothing, because
-    /// Raft decides on removals.
+    /// Stops this node if the gossiped member list shows that it was removed. In a cluster with a
+    /// Raft log, `is_removed` is always false, because Raft decides on removals there.
     pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
             self.observe(Event::Removed);

@@ -45,9 +45,12 @@ impl Membership {
         )
     }
 
-    /// Raises the cluster version to the newest one that any member supports. Fails if another
-    /// member lacks that version or is down. Call this only after the node has synced, because
-    /// until then it may not know all members.
+    /// Carries out `upgrade finalize` in a cluster without a Raft log: raises the cluster version
+    /// to the newest one that any member supports. Fails if another member lacks that version or is
+    /// down.
+    ///
+    /// Call this only after the node has caught up with its peers, because until then it may not
+    /// know all members.
     pub(crate) fn finalize(&mut self) -> Result<Reply, Failure> {
         let version = self.upgrade().target()?;
         let changed = self.members.raise_version(version);

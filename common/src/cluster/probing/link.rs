@@ -5,16 +5,18 @@ use std::time::Duration;
 use crate::cluster::probing::{InboundPeerTrafficKind, PeerTiming, Probe, Rumor};
 use crate::time::Time;
 
-/// After this many heartbeat intervals of silence, a peer has missed a heartbeat, or its answer is
-/// overdue.
+/// How many heartbeat intervals of silence make the failure detector consider a peer late, either
+/// with its regular traffic or with its answer to a probe.
 const GAP_INTERVALS: u32 = 2;
 
-/// A peer's traffic counts as steady once it has flowed for this many heartbeat intervals without a
-/// gap longer than [`GAP_INTERVALS`].
+/// A peer counts as sending steadily once its messages have arrived for this many heartbeat
+/// intervals, with no gap longer than [`GAP_INTERVALS`]. Such a peer is probed as soon as its
+/// messages stop.
 const STEADY_INTERVALS: u32 = 3;
 
-/// What must be sent to a peer next. Each variant includes the ones before it: a probe (`Question`)
-/// also answers, and an answer is also a sign of life.
+/// The message that the failure detector must send to a peer next. Each variant also serves as all
+/// earlier ones: a probe (`Question`) also answers the peer's probe, and an answer also shows that
+/// this node is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PendingProbeMessage {
     Nothing,
@@ -23,26 +25,29 @@ pub(super) enum PendingProbeMessage {
     Question,
 }
 
-/// Which members have been notified that a peer's answer is overdue.
+/// Which members have been notified that a peer is late in answering this node's probe. `Helpers`
+/// are the few members that are asked to probe the peer too, as in SWIM's indirect probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SuspicionSpread {
     Nobody,
     Helpers,
     All,
-    /// Another member has already notified all members.
+    /// Another member has already notified all members that the peer is not answering, so this node
+    /// need not.
     Known,
 }
 
 /// A probe that is not answered yet.
 #[derive(Debug)]
 struct OpenProbe {
-    /// The number of the probe's first transmission. An answer to any repetition also closes the
-    /// probe.
+    /// The sequence number with which this probe was first sent. Retransmissions get higher
+    /// numbers, and an answer to any of them counts as an answer to this probe.
     number: u64,
     sent_at: Time,
-    /// The time from which the peer's silence counts, unless the peer was heard later.
+    /// The start of the peer's silence, for failure detection. If a message from the peer arrives
+    /// after this time, the silence is measured from that message instead.
     since: Time,
-    /// Whether another member has reported the same peer's answer as overdue.
+    /// Whether another member has confirmed that the probed peer does not answer its probes either.
     is_seconded: bool,
     spread: SuspicionSpread,
 }
@@ -51,9 +56,11 @@ struct OpenProbe {
 pub(super) struct ProbedLink {
     pace: PeerTiming,
     heard: Time,
-    /// The times of the first and the last message in the peer's latest uninterrupted traffic.
+    /// When the peer's latest run of regular messages began, and when the last of them arrived. A
+    /// long gap starts a new run. A peer with a long run is probed as soon as its messages stop.
     traffic_run: Option<(Time, Time)>,
-    /// When the peer last sent a probe or an answer, which carry its state.
+    /// When this node last received a probe from the peer, or an answer to its own probe. Only
+    /// these messages carry the peer's replication state.
     exchanged: Time,
     open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
@@ -65,8 +72,9 @@ pub(super) struct ProbedLink {
     round_trips: [Option<Duration>; 2],
     owed: PendingProbeMessage,
     rumors: Vec<Rumor>,
-    /// Whether the peer is probed in every round, because it has not acknowledged this node's state
-    /// or does not hear this node.
+    /// Whether the peer must be probed in every round, instead of only occasionally. This is set
+    /// while the peer has not acknowledged this node's replication state, or reports that it
+    /// receives nothing from this node.
     pub(super) is_unsettled: bool,
 }
 
@@ -104,8 +112,8 @@ impl ProbedLink {
         }
     }
 
-    /// Handles a probe message from the peer. If it answers this node's open probe, returns which
-    /// members had been notified that the answer was overdue.
+    /// Handles a probe, or an answer to a probe, from the peer. If the message answers this node's
+    /// outstanding probe, returns which members had been told that the peer was late.
     pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
@@ -124,16 +132,16 @@ impl ProbedLink {
         self.open_probe.is_some()
     }
 
-    /// Returns whether the answer to the open probe has been found overdue, here or by another
-    /// member.
+    /// Returns whether this node or another member has reported the peer as late, while this node's
+    /// probe is still unanswered.
     pub(super) fn is_overdue(&self) -> bool {
         self.open_probe
             .as_ref()
             .is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
-    /// Returns whether the peer was heard so recently that no member could have found it silent
-    /// yet.
+    /// Returns whether the peer's last message is so recent that no member could consider the peer
+    /// late yet.
     pub(super) fn was_just_heard(&self, now: Time) -> bool {
         now.since(self.heard) < self.gap_max()
     }
@@ -143,8 +151,9 @@ impl ProbedLink {
         self.traffic_run.is_some_and(|(first, last)| last.since(first) >= least)
     }
 
-    /// Returns when a steadily sending peer will count as having missed a heartbeat. Returns `None`
-    /// if the peer is not steady, or is already being probed.
+    /// For a peer that sends messages regularly, such as a Raft leader, returns when its next
+    /// message will count as late. Returns `None` for any other peer, or if a probe of the peer is
+    /// already outstanding.
     pub(super) fn expected_by(&self) -> Option<Time> {
         (self.is_steady() && !self.has_open_probe()).then(|| self.heard + self.gap_max())
     }
@@ -153,8 +162,9 @@ impl ProbedLink {
         !self.has_open_probe() && now.since(self.exchanged) >= self.gap_max()
     }
 
-    /// Returns whether this round must probe the peer outside the regular rotation. `interval` is
-    /// the time between rounds.
+    /// Returns whether the peer must be probed now, without waiting for its turn among all peers.
+    /// That is so if its regular messages have stopped, if `is_unsettled` is set, or if an
+    /// unanswered probe needs repeating. `interval` is the time between rounds of probes.
     pub(super) fn is_due(&self, now: Time, interval: Duration) -> bool {
         let waited = now.since(self.sent.1);
         self.expected_by().is_some_and(|due| due <= now)
@@ -162,14 +172,15 @@ impl ProbedLink {
             || self.has_open_probe() && waited >= interval / 2 + self.round_trip()
     }
 
-    /// Starts a probe, or repeats the open one.
+    /// Schedules a probe of the peer. If an earlier probe is still unanswered, the new one counts
+    /// as its retransmission.
     pub(super) fn probe_peer(&mut self, now: Time) {
         self.schedule(PendingProbeMessage::Question);
         if self.has_open_probe() {
             return;
         }
-        // Count the silence from one interval before the answer is due. If the peer sent regular
-        // heartbeats, its last one would have arrived at most that much earlier.
+        // Measure the peer's silence from one heartbeat interval before its answer is expected.
+        // With regular heartbeats, the last one would have arrived no earlier than that.
         let mut since = saturating_sub_time(now + self.round_trip(), self.pace.interval);
         if self.is_steady() && !self.was_just_heard(now) {
             since = saturating_sub_time(now, self.pace.interval * STEADY_INTERVALS);
@@ -185,7 +196,8 @@ impl ProbedLink {
         });
     }
 
-    /// Records that another member also misses the peer, and has not heard from it for `silence`.
+    /// Records another member's report that the peer does not answer it either. `silence` is how
+    /// long that member has not heard from the peer.
     pub(super) fn confirm_suspicion(&mut self, now: Time, silence: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             open_probe.is_seconded = true;
@@ -201,11 +213,13 @@ impl ProbedLink {
         }
     }
 
-    /// If the peer's answer is overdue, returns which members must now be notified. `unhealthy` is
-    /// this node's local health multiplier, which extends the wait.
+    /// If the peer is late in answering a probe, returns which members must now be notified.
+    /// `unhealthy` is Lifeguard's local health multiplier: it makes this node wait longer if it was
+    /// recently paused, or has suspected a peer wrongly.
     pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
-        // Rounds run only at whole intervals, so subtract half an interval: a wait of two intervals
-        // then ends in the second round, not the third.
+        // This check runs only once per heartbeat interval. Subtract half an interval from the
+        // wait, so that a wait of two intervals ends at the second check, and does not slip to the
+        // third.
         let wait = (self.gap_max() * (1 + unhealthy)).min(self.pace.silence_max / 2);
         let is_overdue = self.has_waited(now, wait.saturating_sub(self.pace.interval / 2));
         let open_probe = self.open_probe.as_mut().filter(|_| is_overdue)?;
@@ -218,8 +232,8 @@ impl ProbedLink {
         Some(open_probe.spread)
     }
 
-    /// Discounts a pause of this node, which has not checked the link since `from`. Only `grace` of
-    /// that time counts as the peer's silence.
+    /// Avoids blaming the peer for a pause of this node, which last checked the link at `from`. At
+    /// most `grace` of the time since then counts as the peer's silence.
     pub(super) fn discount_pause(&mut self, now: Time, from: Time, grace: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             let unseen = now.since(from.max(open_probe.sent_at)).saturating_sub(grace);
@@ -229,7 +243,8 @@ impl ProbedLink {
         }
     }
 
-    /// Returns the silence that counts against the peer. It is zero while no probe is open.
+    /// Returns how long the peer has been silent, for failure detection. Returns zero unless a
+    /// probe is unanswered, because an idle peer need not send anything.
     pub(super) fn silence(&self, now: Time) -> Duration {
         self.open_probe
             .as_ref()
@@ -240,7 +255,8 @@ impl ProbedLink {
         self.silence(now) > self.pace.silence_max && self.has_waited(now, self.pace.silence_max / 2)
     }
 
-    /// Returns whether the peer has sent nothing for `wait` since its answer was due.
+    /// Returns whether a probe is unanswered, and the peer has sent nothing for `wait` since the
+    /// answer was expected.
     fn has_waited(&self, now: Time, wait: Duration) -> bool {
         let due = self.open_probe.as_ref().map(|open_probe| open_probe.sent_at + self.round_trip());
         due.is_some_and(|due| now.since(due.max(self.heard)) >= wait)
@@ -259,8 +275,8 @@ impl ProbedLink {
         self.owed != PendingProbeMessage::Nothing
     }
 
-    /// Builds the message that is pending for the peer. Also returns whether this node's state must
-    /// be sent with it.
+    /// Builds the failure detector's next message for the peer. The `bool` is true for a probe or
+    /// an answer, to which the caller must attach this node's replication state.
     pub(super) fn take_probe(&mut self, now: Time) -> (Probe, bool) {
         let owed = std::mem::replace(&mut self.owed, PendingProbeMessage::Nothing);
         if owed == PendingProbeMessage::Question {

@@ -13,7 +13,8 @@ use crate::term::EntryId;
 /// The Raft configurations in a node's log. They show which members a node with an older log knows.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The configurations in log order, each with the first entry at which it is known to apply.
+    /// The Raft membership configurations in this log, oldest first. Each comes with the first log
+    /// entry at which it is known to be in effect.
     pub(crate) configurations: Vec<(EntryId, RaftConfigMembers)>,
     pub(crate) last: EntryId,
 }
@@ -32,17 +33,20 @@ impl RaftConfigMembers {
 }
 
 impl History {
-    /// Returns the configuration of another log that ends with the entry `last`. Returns `None` if
-    /// that log is newer than this one, or ends within this log's snapshot. Uncommitted entries
-    /// that only the other log has are assumed not to change the membership.
+    /// Infers the Raft configuration of another node, whose log ends with the entry `last`, from
+    /// this node's log. Returns `None` if the other log is newer than this one, or ends within this
+    /// log's snapshot.
+    ///
+    /// Assumes that uncommitted entries that only the other log has do not change the membership.
     pub(super) fn at(&self, last: EntryId) -> Option<&RaftConfigMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
 }
 
-/// What one node bases an election on: its last log entry, its voters, and the members that it
-/// knows. Both sets are empty if the node's configuration is unknown.
+/// What determines one node's part in a Raft election: its last log entry, the voters in its
+/// configuration, and the members that it knows. Both sets are empty if the node's configuration is
+/// unknown.
 #[derive(Debug, Default)]
 pub(crate) struct NodeElectionKnowledge {
     last: EntryId,
@@ -68,12 +72,13 @@ impl NodeElectionKnowledge {
     }
 }
 
-/// The predicted outcome of an election if the remaining nodes are started.
+/// A prediction of whether the nodes that survived a failure could elect a Raft leader if they were
+/// all started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ElectionForecast {
     Elects,
-    /// The outcome depends on these nodes: they must be introduced to the others with `--join`, or
-    /// their configuration is unknown.
+    /// Whether a leader can be elected depends on these nodes. Each of them either has an unknown
+    /// Raft configuration, or would connect to the others only if it is introduced with `--join`.
     Depends(BTreeSet<NodeId>),
     /// No voter can win, even if all are connected.
     Deadlocked,
@@ -100,8 +105,8 @@ impl ElectionForecast {
     }
 }
 
-/// Returns the nodes that would end up connected to `first`. Two nodes connect if each knows the
-/// other, and then share all members that they know.
+/// Predicts which nodes would become connected to `first`, including `first`. Two nodes connect if
+/// each knows the other. They then exchange their member lists, which may let more nodes connect.
 fn connected_to(
     first: NodeId,
     nodes: &BTreeMap<NodeId, NodeElectionKnowledge>,

@@ -42,8 +42,8 @@ impl Accounts {
         self.user(name).is_ok() && self.log_in(name, hash, 0) == Err(AuthRefusal::WrongPassword)
     }
 
-    /// Returns the login that `token` stands for; `None` if the token is forged, or no longer
-    /// matches the user's credential, as after a change of password.
+    /// Verifies an etcd login token, and returns the login that it stands for. Returns `None` if
+    /// the token is forged or was invalidated, as by a change of the user's password.
     pub(super) fn verify(&self, token: &str, unix_ms: u64) -> Option<EtcdLogin> {
         let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
         let (claims, signature) = bytes.split_last_chunk()?;
@@ -55,9 +55,12 @@ impl Accounts {
         Some(EtcdLogin { token: token.to_owned(), user, credential, age_ms })
     }
 
-    /// Returns a number that ties tokens to a user's current password. It changes with the
-    /// password, and when authentication is enabled again. It includes the salt, because revisions
-    /// can repeat after a restore. The number is not secret.
+    /// Returns the number that a user's login tokens must contain to be valid. The number is not
+    /// secret. It changes with the password, and when authentication is enabled again, which
+    /// invalidates older tokens.
+    ///
+    /// It is derived from the auth revision of those changes. Revisions can repeat after a restore,
+    /// so the password's salt is hashed in too.
     pub(super) fn credential(&self, user: &EtcdUserAccount) -> Option<u64> {
         let (enabled_since, _) = self.switch.enabled.as_ref()?;
         Some(xxh3_64_with_seed(salt_of(user)?.as_bytes(), user.since.max(*enabled_since)))

@@ -7,7 +7,8 @@ use crate::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdPermission};
 /// The size limit of a role, which must fit into one snapshot row and into one answer.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// The size that a permission counts for, in addition to its key and range end.
+/// The estimated overhead of one permission, in bytes, for computing a role's size. The lengths of
+/// the permission's key and range end are added to it.
 const PERMISSION_BYTES: usize = 128;
 
 /// A role's permissions, and the merged key ranges that they make readable and writable.

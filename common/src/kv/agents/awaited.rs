@@ -14,11 +14,12 @@ use crate::kv::agents::{ABSENCE_MS_MAX, AGENTS_MAX, Agents};
 use crate::term::Stamp;
 use crate::time::millis;
 
-/// How long the services of an awaited agent stay listed.
+/// How long an agent's services stay listed after the cluster is restored from a backup, while the
+/// agent has not enrolled again.
 pub const SERVICE_HOLD: Duration = Duration::from_mins(30);
 
-/// The most leases that are held for one awaited agent, so that its snapshot row stays small. It is
-/// several times an agent's default limit on clients.
+/// The most service leases that a restore from a backup keeps alive for one agent. The limit keeps
+/// the agent's entry in a snapshot small. It is several times an agent's default limit on clients.
 const HELD_LEASES_MAX: usize = 10_000;
 
 /// The record of an agent in a backup, which has no credentials.
@@ -29,14 +30,16 @@ pub(crate) struct BackedUpAgent {
     absence_ms: u64,
 }
 
-/// An agent that has not enrolled since the restore.
+/// An agent that was in the backup from which the cluster was restored, and has not enrolled again
+/// since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedAgent {
     role: NodeName,
-    /// The time of the restore, by the log's clock.
+    /// When the cluster was restored from the backup, by the clock of the Raft log.
     since_ms: u64,
     absence_ms: u64,
-    /// The leases of the agent's services, which the restore has extended.
+    /// The leases of the agent's services. Restoring the backup has extended them, so that the
+    /// services stay listed while the agent enrols again.
     leases: Vec<LeaseId>,
 }
 
@@ -53,22 +56,25 @@ impl AwaitedAgent {
         now.log_ms.saturating_sub(self.since_ms) < millis(SERVICE_HOLD)
     }
 
-    /// Whether the agent is reported as missing. An expired agent still is while its services are
-    /// held, because they vanish unless the operator enrols it.
+    /// Whether to report that this agent has not enrolled again since the restore from a backup.
+    /// Even an expired agent is reported while its services are still listed, because they will
+    /// vanish unless the operator enrols it.
     fn is_reported(&self, now: Stamp) -> bool {
         let holds_services = !self.leases.is_empty() && self.is_within_hold(now);
         holds_services || !self.has_expired(now)
     }
 
-    /// Whether the record must be kept: the agent has not expired, or its leases are still held.
+    /// Whether the cluster must still remember this agent from a restored backup: it has not
+    /// expired, or less than [`SERVICE_HOLD`] has passed since the restore.
     pub(super) fn is_needed(&self, now: Stamp) -> bool {
         !self.has_expired(now) || self.is_within_hold(now)
     }
 }
 
 impl Agents {
-    /// Creates the agent table of a restored cluster, in which all `agents` are awaited. `log_ms`
-    /// is the time of the restore, by the log's clock.
+    /// Creates the agent table of a cluster that is restored from a backup. All `agents` are
+    /// recorded as having to enrol again. `log_ms` is the time of the restore, by the clock of the
+    /// Raft log.
     pub(crate) fn awaiting(agents: &[BackedUpAgent], log_ms: u64) -> Self {
         let row = |agent: &BackedUpAgent| {
             (agent.name.clone(), AwaitedAgent::new(agent.role.clone(), log_ms, agent.absence_ms))
@@ -76,7 +82,8 @@ impl Agents {
         Self { awaited: agents.iter().take(AGENTS_MAX).map(row).collect(), ..Self::default() }
     }
 
-    /// Returns the agents for a backup: the unexpired ones, and those whose services are held.
+    /// Returns the agents to write to a backup: those that have not expired, and those whose
+    /// services are still kept listed after an earlier restore.
     pub(crate) fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
         let enrolled = self.enrolled.iter().filter(|(_, agent)| agent.remaining_ms(now) > 0);
         let enrolled = enrolled.map(|(name, agent)| (name, &agent.role, agent.absence_ms));
@@ -90,14 +97,15 @@ impl Agents {
         enrolled.chain(awaited).map(row).collect()
     }
 
-    /// The names and roles of the awaited agents.
+    /// The names and roles of the agents that have not enrolled again since the cluster was
+    /// restored from a backup, and are still reported as missing.
     pub(crate) fn awaited(&self, now: Stamp) -> impl Iterator<Item = (&NodeName, &NodeName)> {
         let awaited = self.awaited.iter().filter(move |(_, agent)| agent.is_reported(now));
         awaited.map(|(name, agent)| (name, &agent.role))
     }
 
-    /// The number of awaited agents, including expired ones. Meant for a state that has just been
-    /// restored.
+    /// The number of agents, including expired ones, that have not enrolled again since the cluster
+    /// was restored from a backup. Meant to be called right after the restore.
     pub fn awaited_count(&self) -> usize {
         self.awaited.len()
     }
@@ -106,8 +114,9 @@ impl Agents {
         self.awaited.contains_key(name)
     }
 
-    /// Records that `lease` is held for an agent, and marks the agent as awaited. Returns `false`
-    /// if the agent already has [`HELD_LEASES_MAX`] leases.
+    /// During a restore from a backup, records that `lease` is kept alive for an agent that has yet
+    /// to enrol again. Adds that agent if it is unknown. Returns `false` if the agent already has
+    /// [`HELD_LEASES_MAX`] leases.
     pub(in crate::kv) fn hold_lease(
         &mut self,
         (name, role): (NodeName, NodeName),
@@ -121,7 +130,8 @@ impl Agents {
         fits
     }
 
-    /// Removes the awaited agent `name`, and returns the leases that were held for it.
+    /// Stops waiting for the agent `name` to enrol again after a restore from a backup. Returns the
+    /// leases that were kept alive for it.
     pub(in crate::kv) fn stop_awaiting(&mut self, name: &NodeName) -> Vec<LeaseId> {
         self.awaited.remove(name).map(|agent| agent.leases).unwrap_or_default()
     }
