@@ -175,9 +175,9 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
         Self { summary, rows }
     }
 
-    /// Replaces the value of `key` in this subtree with the result of `next`, and returns the old
-    /// value. Writes the new value's count, size and revisions to `added`, so that the ancestor
-    /// nodes can update their totals.
+    /// Replaces the value of `key` in this subtree with the result of `next`, where `None` removes
+    /// the key. Returns the old value. Writes the new value's count, size and revisions to `added`,
+    /// so that the ancestor nodes can update their totals.
     fn set(
         &mut self,
         key: &Key,

@@ -100,7 +100,8 @@ pub struct Detector {
     interval: Duration,
     gaps: HeartbeatGaps,
     /// The time from which the peer's silence is measured. It is the time of the last heartbeat,
-    /// moved forward to exclude any time in which this node was paused.
+    /// moved forward to exclude any pause of this node. With probing, [`Self::set_silence`] sets
+    /// it.
     heard_at: Time,
     checked_at: Time,
     /// When the peer became suspected; `None` if it is not suspected.

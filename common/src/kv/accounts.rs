@@ -49,8 +49,8 @@ pub struct Accounts {
 pub struct AuthSwitch {
     /// The number of changes so far. As in etcd, enabling authentication does not count as one.
     changes: u64,
-    /// `Some` while authentication is enabled. It holds the value that the counter `changes` had at
-    /// that moment, and the key that signs login tokens.
+    /// `Some` while authentication is enabled. It holds the value of the counter `changes` from
+    /// when authentication was enabled, and the key that signs login tokens.
     enabled: Option<(u64, Binary)>,
 }
 

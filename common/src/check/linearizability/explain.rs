@@ -134,7 +134,7 @@ struct Counterexample<'a> {
 
 impl Counterexample<'_> {
     /// Finds the shortest prefix of the history that is not linearizable. Returns the indexes of
-    /// its operations, in the order in which they were answered.
+    /// its answered operations, in the order in which the answers arrived.
     fn shortest_prefix(&self) -> Vec<usize> {
         let positions = 0..self.operations.len();
         let mut answers: Vec<_> =

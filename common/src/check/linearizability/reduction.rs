@@ -268,8 +268,8 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     });
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
-        // Count the blocks that must precede `block`: one of their operations returned (`deadline`)
-        // before one of `block`'s operations was invoked (`release`).
+        // Among the blocks sorted before `block`, count those that must precede it: one of their
+        // operations returned (`deadline`) before one of `block`'s was invoked (`release`).
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

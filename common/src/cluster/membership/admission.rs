@@ -109,8 +109,9 @@ impl Membership {
         self.learn_of(self.record_of(hello));
     }
 
-    /// Updates the member list from the hello of a member that has just connected. That member is
-    /// itself responsible for bringing its new entry to all other members.
+    /// Updates the member list from the hello of a member that has just connected. While probing is
+    /// active, that member itself brings its new entry to all other members. Otherwise this node
+    /// forwards the change.
     pub(super) fn merge_hello(&mut self, hello: Hello) {
         if self.merge_member(&self.record_of(hello)) {
             self.pass_on_members();
