@@ -84,13 +84,14 @@ pub enum Message {
     Broadcast(broadcast::message::Message),
     Raft(raft_mode::message::Message),
     Causal(causal::message::Message),
-    /// A liveness probe. Probes are sent only from cluster version 2 on.
+    /// A SWIM-style probe for failure detection. Probes are sent only from cluster version 2 on.
     Probe(cluster::probing::Probe),
 }
 
 impl Message {
-    /// Returns whether this is the heartbeat that members exchange in every mode, or the message
-    /// that replaces a heartbeat which has to wait for the disk.
+    /// Returns whether this is a heartbeat between members. Clusters of every mode use broadcast
+    /// mode's messages for that. `SyncRefused` counts too, because it doubles as a keep-alive while
+    /// a disk write holds back the real heartbeats.
     pub fn is_heartbeat(&self) -> bool {
         use broadcast::message::Message::{Compare, Heartbeat, SyncRefused};
         matches!(self, Self::Broadcast(Heartbeat(_) | Compare(..) | SyncRefused { .. }))
@@ -188,28 +189,31 @@ pub struct Node {
     /// How long a member must be absent before a node with the cluster secret may take its name.
     replace_after: Duration,
     membership: Membership,
-    /// `None` while each pair of members exchanges heartbeats, instead of using probes.
+    /// The SWIM-style failure detector. It is `None` while the cluster uses heartbeats between all
+    /// pairs of members instead.
     probing: Option<PeerProbeDriver>,
     broadcast: BroadcastReplica,
     /// `None` in a cluster created in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
     /// Present only together with `raft_mode`, which decides on the members and the keys' modes.
     causal: Option<Causal>,
-    /// When the wall clock was last read, and the Unix time in milliseconds that it showed. A node
-    /// that joins a cluster passes this reading to its new protocols.
+    /// When the wall clock was last read, and the Unix time in milliseconds that it showed. When
+    /// the node joins a cluster, it passes this reading to raft mode and causal mode, which start
+    /// only then.
     wall_clock: Option<(Time, u64)>,
     /// When this node heard of the last backup, and the report of that backup. Only a cluster
     /// without a log uses this field.
     known_backup: Option<(Time, LastBackup)>,
     watches: Watches,
-    /// The digest of the mode table when the watches were last compared with it.
+    /// The hash of the mode table when the watches were last updated for it. A different hash means
+    /// that watched keys may have moved to another consistency mode.
     watched_modes_digest: u64,
     waits: ClientWaitConditions,
-    /// Whether the driver builds the replies to invitations and backups. Set by
-    /// [`Self::delegate_replies`].
+    /// Whether the code that drives this node, such as the daemon, builds the replies to invitation
+    /// and backup requests. Set by [`Self::delegate_replies`].
     delegates_replies: bool,
-    /// The replies that were delegated to the driver since the last commit, each with the state
-    /// that must be durable before it is sent.
+    /// The invitation and backup replies that the code which drives this node has yet to take and
+    /// build. Each comes with what must be on disk before the reply is sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
     open_reads: OpenReadAccessTracker,
     /// The Lamport clock. It counts this node's steps, and exceeds the clock of every received
@@ -222,12 +226,16 @@ pub struct Node {
     /// When the disk's capacity was last measured, and the result.
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
-    /// Set while a pending mode change affects none of this node's keys: the change's log index,
-    /// and the position in causal mode's log that must be durable before the node consents.
+    /// Set while a prefix's mode is about to change, and this node has no keys with that prefix.
+    /// The first number is the change's log index. The second is the position in causal mode's log
+    /// that must be durable before the node reports "no keys", so that a crash can't bring deleted
+    /// keys back.
     empty_mode_change: Option<(u64, u64)>,
-    /// The id of the Raft configuration whose members were last passed to causal mode.
+    /// The id of the Raft configuration whose member list was last passed on to causal mode, to
+    /// detect changes of membership.
     applied_configuration: Option<EntryId>,
-    /// A policy that has yet to be passed to raft mode, which exists only once the node has a log.
+    /// Raft settings from [`Self::set_policy`] that have yet to be passed to `raft_mode`. They wait
+    /// here because `raft_mode` exists only once the node has a log.
     policy: Option<Policy>,
 }
 
@@ -406,16 +414,16 @@ impl Node {
         node
     }
 
-    /// Sets the policy: the settings that [`Config`] has no fields for. A cluster without a log
-    /// ignores the policy.
+    /// Sets the Raft settings that are not part of [`Config`], such as this member's zone and its
+    /// memory limit. A cluster without a Raft log ignores them.
     #[doc(hidden)]
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = Some(policy);
     }
 
-    /// Lets broadcast mode fetch only the differing keys when it repairs its copy from `peer`,
-    /// instead of the peer's whole copy. Call this after each [`Input::PeerUp`] whose greeting has
-    /// `repairs_incrementally`.
+    /// Lets broadcast mode repair its copy of the keys from `peer` by fetching only the keys that
+    /// differ, instead of all keys. Call this after each [`Input::PeerUp`] if the peer's handshake
+    /// has `repairs_incrementally` set.
     #[doc(hidden)]
     pub fn allow_incremental_repair(&mut self, peer: NodeId) {
         self.broadcast.allow_incremental_repair(peer);
@@ -499,7 +507,7 @@ impl Node {
         self.membership.address_of(peer)
     }
 
-    /// Returns this node's copy of the keys in broadcast mode.
+    /// Returns this node's replica of the keys that are in broadcast mode.
     pub fn store(&self) -> &Store {
         self.broadcast.store()
     }
@@ -567,7 +575,7 @@ impl Node {
         }
     }
 
-    /// Passes `input` to broadcast, raft and causal mode.
+    /// Passes `input` to the protocols of all three consistency modes: broadcast, raft and causal.
     fn step_all(&mut self, now: Time, input: &Input, effects: &mut Effects<Self>) {
         if let Some(input) = input.clone().inward() {
             self.step_broadcast(now, input, effects);

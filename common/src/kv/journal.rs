@@ -22,23 +22,29 @@ use crate::kv::state::State;
 use crate::kv::state::part::Part;
 use crate::modes::ModeTable;
 
-/// The memory limit for changes of tables: enough for about 50,000 grants or renewals of leases.
+/// The memory limit for the changes to leases, locks and other tables that the journal keeps for
+/// continuous backups. It suffices for about 50,000 grants or renewals of leases.
 const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The memory limit for changes of keys: several seconds of writes at network speed. The largest
-/// log entry is exempt, because a large delete would otherwise evict the changes just before it.
+/// The memory limit for the key changes that a continuous backup has yet to fetch: several seconds
+/// of writes at network speed. The log entry with the largest changes is not counted, so that one
+/// large delete does not evict the changes just before it.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The approximate fixed size of a step or of a key's change, excluding rows, key and value.
+/// The approximate memory overhead of one record in the journal, excluding the table rows, or the
+/// key and value, that the record holds.
 const BASE_BYTES: usize = 256;
 
-/// The most steps that a journal can hold within its memory limit.
+/// The most log entries whose table changes the backup journal can hold within its memory limit.
 pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
 
 /// The recent changes of a node's replicated state, kept for continuous backups. Cloning is O(1).
 ///
-/// Invariants: `steps` has every change of the tables after the entry `origin`, and applying them
-/// gives `tables`; `bytes` is the size of `steps`.
+/// Invariants:
+///
+/// - `steps` has every change to leases, locks and the other tables since the log entry `origin`.
+/// - `tables` is the result of applying all `steps`.
+/// - `bytes` is the size of `steps`.
 #[derive(Debug, Clone)]
 pub struct Journal {
     origin: JournalEntryPosition,
@@ -50,8 +56,8 @@ pub struct Journal {
     backlog: Option<JournalKeyChanges>,
 }
 
-/// Identifies a log entry in the journal and in backups: its index, the revision after it, its
-/// times, and the number of items that are stored for it.
+/// Describes a log entry for continuous backups: its index, the revision after it was applied, its
+/// timestamps, and how many items the journal or backup stores for it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct JournalEntryPosition {
     pub(crate) index: u64,
@@ -70,8 +76,9 @@ pub(crate) struct JournalRowDelta {
     pub(crate) added: Vec<Box<[u8]>>,
 }
 
-/// The tables as of the last recorded entry, which are compared with the state to find changed
-/// rows. Leases are not copied, because they track their own changes.
+/// Copies of the replicated state's tables as of the last log entry that the journal recorded. The
+/// journal compares them with the current state to find changed rows. Leases need no copy, because
+/// the lease table tracks its own changes.
 #[derive(Debug, Clone)]
 struct JournalTableCopies {
     locks: Locks,
@@ -81,13 +88,15 @@ struct JournalTableCopies {
     accounts: Accounts,
 }
 
-/// The backlog: all changes of keys after the revision `after`, without their old values.
+/// The key changes that a continuous backup has yet to fetch: all those after the revision `after`,
+/// without their old values.
 #[derive(Debug, Clone)]
 struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
-    /// The revision after the log entry with the largest changes, and the size of those changes.
+    /// The log entry whose changes take the most memory, as (revision after the entry, bytes).
+    /// These bytes don't count towards [`BACKLOG_BYTES_MAX`].
     largest: (u64, usize),
 }
 
@@ -105,7 +114,8 @@ impl Journal {
         }
     }
 
-    /// Discards the recorded changes, and restarts from `state`, a snapshot taken at `index`.
+    /// Empties the journal, and restarts it from `state`, a snapshot taken at the log index
+    /// `index`.
     pub fn skip_to(&mut self, index: u64, state: &State) {
         let backlog = self.backlog.as_ref().map(|_| JournalKeyChanges::after(state.revision));
         *self = Self { backlog, ..Self::new(index, state) };
@@ -140,13 +150,14 @@ impl Journal {
         }
     }
 
-    /// Starts or continues the backlog of key changes, and drops those up to `revision`, which the
-    /// backup has fetched. `None` ends the backlog.
+    /// Makes the journal keep key changes for a continuous backup, and drops those up to
+    /// `revision`, which the backup has already fetched. With `None`, the journal stops keeping key
+    /// changes.
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
         let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
-        // Drop the entire backlog at once if possible. That is cheap, because the backup's clone of
-        // the journal still shares the changes.
+        // If the backup has fetched every change, drop them all at once. This is cheap: the
+        // backup's clone of the journal still shares the changes, so they are not freed here.
         if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
             *backlog = JournalKeyChanges::after(last.revision);
         }
@@ -155,21 +166,23 @@ impl Journal {
         }
     }
 
-    /// Replaces this journal with `later`, a clone that has recorded another entry meanwhile. The
-    /// latest [`Self::keep_after`] on this journal still applies.
+    /// Replaces this journal with `later`, a clone in which a background job has recorded another
+    /// log entry. A call of [`Self::keep_after`] that was made during the job stays in effect.
     pub(crate) fn replace(&mut self, later: Self) {
         let earlier = std::mem::replace(self, later);
         self.keep_after(earlier.backlog.map(|backlog| backlog.after));
     }
 
-    /// Returns the changes of keys after `revision`, or `None` if the backlog lacks some of them.
+    /// Returns the key changes after `revision` for a continuous backup, or `None` if the journal
+    /// has not kept all of them.
     pub(crate) fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
         let backlog = self.backlog.as_ref().filter(|backlog| backlog.after <= revision)?;
         Some(backlog.changes.iter().skip_while(move |change| change.revision <= revision))
     }
 
-    /// Returns the newest consecutive steps for which `is_wanted` is true, oldest first, and the
-    /// position of the last known entry before them.
+    /// Returns the table changes of the most recent log entries, oldest first. It goes back until
+    /// `is_wanted` rejects an entry. Also returns the position of the last known entry before the
+    /// returned ones.
     pub(crate) fn newest(
         &self,
         is_wanted: impl Fn(&JournalEntryPosition) -> bool,
@@ -192,7 +205,8 @@ impl Journal {
         }
     }
 
-    /// Panics if the steps are out of order, or `bytes` is not their size. Reads every step.
+    /// Panics if the recorded table changes (`steps`) are not in log order, or if `bytes` is not
+    /// their total size. Takes linear time.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         self.check_cheap_invariants();
@@ -201,7 +215,7 @@ impl Journal {
         assert_eq!(self.bytes, bytes, "`bytes` is the size of all steps");
     }
 
-    /// Checks the invariants that take constant time. Debug builds do so after each flush.
+    /// Checks the journal's invariants that take constant time. Debug builds call this regularly.
     pub(crate) fn check_cheap_invariants(&self) {
         assert_eq!(self.steps.is_empty(), self.bytes == 0, "only an empty journal has no size");
         if let Some(first) = self.steps.front() {
@@ -218,8 +232,8 @@ impl JournalRowDelta {
 }
 
 impl JournalTableCopies {
-    /// Makes these copies equal to the tables of `state`. Calls `each` with the old and the new row
-    /// for every row that differs.
+    /// Updates these table copies to match `state`. Calls `each` with the old and the new version
+    /// of every row that has changed.
     fn catch_up(&mut self, state: &State, mut each: impl FnMut(Option<Part>, Option<Part>)) {
         for (old, new) in state.leases.changes() {
             each(old.cloned().map(Part::Lease), new.map(Part::Lease));

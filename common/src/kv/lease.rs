@@ -23,9 +23,12 @@ pub const LEASES_MAX: usize = 1_000_000;
 const LEASE_BYTES: u64 = 256;
 const MEMBER_BYTES: u64 = 64;
 
-/// A time that the log's clock never reaches. An unlogged lease stores as its `ends_ms` this plus
-/// the index of its last logged grant or renewal. So both kinds of lease have the same snapshot
-/// row, and earlier versions can restore a backup.
+/// A time that the clock in Raft's log entries never reaches. It marks an *unlogged* lease, one
+/// that is renewed without log entries.
+///
+/// The `ends_ms` of such a lease is this constant plus the index of the last log entry that granted
+/// or renewed it. With this encoding, both kinds of lease have the same snapshot format, so earlier
+/// versions can restore a backup.
 const NEVER_MS: u64 = 1 << 63;
 
 /// A lease: a time to live, and the keys and lock claims that end with it.
@@ -48,8 +51,10 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns how long the lease has left at the time `log_ms` of the log's clock. For an unlogged
-    /// lease, the state does not know the last renewal, so this returns the TTL as an upper bound.
+    /// Returns how long the lease has left at `log_ms`, a time on the clock in Raft's log entries.
+    ///
+    /// If the lease is renewed without log entries, the replicated state does not know its last
+    /// renewal. The result is then the full TTL, as an upper bound.
     pub fn remaining_ms(&self, log_ms: u64) -> u64 {
         if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
     }
@@ -66,8 +71,8 @@ impl Lease {
         first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
     }
 
-    /// For an unlogged lease, the index of the last log entry that granted or renewed it; `None`
-    /// for a logged lease.
+    /// If this lease is renewed without log entries (an *unlogged* lease), returns the index of the
+    /// last log entry that did grant or renew it. Returns `None` for an ordinary lease.
     pub(crate) fn logged_at(&self) -> Option<u64> {
         self.ends_ms.checked_sub(NEVER_MS)
     }
@@ -89,8 +94,8 @@ pub struct Leases {
     replaced: ReplacedLeaseRows,
 }
 
-/// The leases that the last log entry changed, as they were before it (`None` for a new lease).
-/// This is not part of the replicated state, so all values compare as equal.
+/// The previous versions of the leases that the last log entry changed (`None` for a new lease).
+/// They are not part of the replicated state, so any two values of this type compare as equal.
 #[derive(Debug, Clone, Default)]
 struct ReplacedLeaseRows(BTreeMap<LeaseId, Option<Row>>);
 
@@ -118,8 +123,8 @@ impl Row {
         Self { id, ttl_ms, ends_ms, is_own, owner: lease.owner.clone() }
     }
 
-    /// Creates a lease without an owner that expires `ttl_ms` after `now_ms`, for use when only its
-    /// id is known.
+    /// Creates a placeholder for a lease that a key in a backup refers to, but whose details are
+    /// unknown. It has no owner, and expires `ttl_ms` after `now_ms`.
     pub(crate) fn bare(id: LeaseId, ttl_ms: u64, now_ms: u64) -> Self {
         Self::ending(id, ttl_ms, now_ms.saturating_add(ttl_ms))
     }
@@ -190,14 +195,14 @@ impl Leases {
         self.set_end(id, |ttl_ms| now_ms.saturating_add(ttl_ms))
     }
 
-    /// Renews a lease through the log entry at `index`, and makes it unlogged. Returns its TTL, or
-    /// `None` if the lease does not exist.
+    /// Renews a lease through the log entry at `index`, and makes it *unlogged*: its later renewals
+    /// need no log entries. Returns its TTL, or `None` if the lease does not exist.
     pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }
 
-    /// Makes a lease expire at `ends_ms`, by the log's clock. An unlogged lease becomes a logged
-    /// one.
+    /// Makes a lease expire at `ends_ms`, by the clock in Raft's log entries. A lease that was
+    /// renewed without log entries becomes an ordinary lease.
     pub(crate) fn end_at(&mut self, id: LeaseId, ends_ms: u64) {
         self.set_end(id, |_| ends_ms);
     }
@@ -231,12 +236,13 @@ impl Leases {
         all.take_while(move |(ends_ms, _)| *ends_ms <= now_ms).filter_map(|(_, id)| self.get(*id))
     }
 
-    /// Returns when the next lease expires, by the log's clock. Unlogged leases are ignored.
+    /// Returns when the next lease expires, by the clock in Raft's log entries. Leases that are
+    /// renewed without log entries don't expire by that clock, and are ignored.
     pub fn ends_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms).filter(|ends_ms| *ends_ms < NEVER_MS)
     }
 
-    /// Returns the lease `id` if it exists and is unlogged.
+    /// Returns the lease `id` if it exists and is *unlogged*, that is, renewed without log entries.
     pub(crate) fn unlogged(&self, id: LeaseId) -> Option<&Lease> {
         self.get(id).filter(|lease| lease.logged_at().is_some())
     }
@@ -245,8 +251,9 @@ impl Leases {
         self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
     }
 
-    /// Returns the unlogged leases after `position`, as `(ends_ms, id)`, which also serves as a
-    /// cursor. A lease moves in this order only when a log entry changes it.
+    /// Iterates over the leases that are renewed without log entries, as `(ends_ms, id)`. To resume
+    /// an iteration, pass its last item as `position`. A lease keeps its place in this order until
+    /// a log entry changes the lease.
     pub(crate) fn unlogged_after(
         &self,
         position: Option<(u64, LeaseId)>,
@@ -269,8 +276,9 @@ impl Leases {
         self.end_if_own_and_unused(id);
     }
 
-    /// Removes a lease that was created for a single key, once it has no key left. If it has lock
-    /// claims, it stays until it expires, because they would otherwise never be released.
+    /// Removes the lease `id` if it was created for a single key's TTL, and has no key left. A
+    /// lease that still has lock claims is kept, because removing it here would leave those claims
+    /// unreleased forever.
     fn end_if_own_and_unused(&mut self, id: LeaseId) {
         let is_over = |lease: &Lease| lease.keys.is_empty() && lease.locks.is_empty();
         if self.get(id).is_some_and(|lease| lease.is_own && is_over(lease)) {
@@ -298,13 +306,15 @@ impl Leases {
         self.iter().map(|(id, lease)| Row::of(id, lease))
     }
 
-    /// Clears the record behind [`Self::changes`]. Called before each log entry is applied.
+    /// Forgets which leases the last log entry changed (see [`Self::changes`]). Called before each
+    /// log entry is applied.
     pub(crate) fn forget_changes(&mut self) {
         self.replaced.0.clear();
     }
 
-    /// Returns `(before, after)` for each lease that the last log entry changed. Leases change too
-    /// often for the journal to find this by comparing copies, as it does for the other tables.
+    /// Returns `(before, after)` for each lease that the last log entry changed, for continuous
+    /// backups. The changes of other tables are found by comparing copies, but leases change too
+    /// often for that.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Option<&Row>, Option<Row>)> {
         let now = |id: LeaseId| self.get(id).map(|lease| Row::of(id, lease));
         self.replaced.0.iter().map(move |(id, before)| (before.as_ref(), now(*id)))
@@ -315,7 +325,8 @@ impl Leases {
         self.replaced.0.keys().copied()
     }
 
-    /// Saves the current row of a lease for [`Self::changes`]. Must be called before changing it.
+    /// Saves the lease as it is now, so that [`Self::changes`] can report its old version. Must be
+    /// called before the lease is changed.
     fn save_row_before_change(&mut self, id: LeaseId) {
         self.replaced
             .0

@@ -76,8 +76,11 @@ pub struct Held<'a> {
 
 /// The table of all locks, with their queues and their valid fencing tokens.
 ///
-/// Invariants: `fences` has each valid token once, with its lock; `idle` has the unclaimed locks,
-/// each by its first valid token; `claims` and `bytes` are the totals of all claims.
+/// Invariants:
+///
+/// - `fences` maps each valid token to its lock.
+/// - `idle` has the locks that nobody holds or waits for, each under its lowest valid token.
+/// - `claims` and `bytes` are the number and the size of all granted or waiting lock requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Locks {
     all: OrdMap<Key, LockQueue>,
@@ -92,8 +95,8 @@ pub struct Locks {
 pub enum Row {
     /// A claim, with its lock and token.
     Claim(Key, u64, Claim),
-    /// A valid fencing token of a lock, whose holder is current or was the last. In a snapshot,
-    /// these rows follow all claims.
+    /// A lock's name, and a fencing token that is still valid because it belongs to a current or
+    /// the most recent holder. In a snapshot, these rows follow all `Claim` rows.
     Valid(Key, u64),
 }
 
@@ -288,8 +291,8 @@ impl Locks {
             Row::Claim(name, token, claim) => self.add(&name, token, claim),
             Row::Valid(name, token) => {
                 let queue = self.all.entry(name.clone()).or_default();
-                // `idle` needs the lock's lowest token. Rows are sorted by token, so that is the
-                // first one.
+                // `idle` lists each unclaimed lock under its lowest token. A snapshot's rows are
+                // sorted by token, so the lock's first row has that token.
                 if queue.claims.is_empty() && queue.former.is_empty() {
                     self.idle.insert(token, name.clone());
                 }

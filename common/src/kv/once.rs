@@ -20,10 +20,12 @@ const BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// because they are kept for a day, and would soon use up the memory budget.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024;
 
-/// The approximate fixed size of a remembered id, excluding its text and its outcome.
+/// The approximate memory overhead of one remembered idempotency key, excluding the key's text and
+/// the outcome of its command.
 pub const BASE_BYTES: u64 = 128;
 
-/// The record of a command that was executed with a `once` id: its hash, outcome and expiry.
+/// What is remembered under an idempotency key (`once` id): the hash of the executed command, its
+/// outcome, and when the key expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     hash: u64,
@@ -42,17 +44,17 @@ pub struct Once {
 }
 
 impl Once {
-    /// The number of ids.
+    /// The number of remembered idempotency keys.
     pub fn len(&self) -> usize {
         self.done.len()
     }
 
-    /// Whether there are no ids.
+    /// Whether no idempotency key is remembered.
     pub fn is_empty(&self) -> bool {
         self.done.is_empty()
     }
 
-    /// The approximate size of the ids, in bytes.
+    /// The approximate size of the idempotency keys and their remembered outcomes, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -76,7 +78,7 @@ impl Once {
         self.load(id, Done { hash, outcome: outcome.into(), ends_ms: now_ms + ONCE_MS });
     }
 
-    /// Removes the ids that have expired by `now_ms`.
+    /// Removes the idempotency keys that have expired by `now_ms`.
     pub fn forget(&mut self, now_ms: u64) {
         while let Some((ends_ms, id)) = self.by_end.get_min().cloned()
             && ends_ms <= now_ms
@@ -93,7 +95,7 @@ impl Once {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms)
     }
 
-    /// All ids, for a snapshot.
+    /// All idempotency keys with their remembered outcomes, for a snapshot.
     pub fn rows(&self) -> impl Iterator<Item = (OnceId, Done)> {
         self.done.iter().map(|(id, done)| (id.clone(), done.clone()))
     }

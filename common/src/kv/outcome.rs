@@ -55,7 +55,7 @@ pub enum Outcome {
     ModeSet,
     /// The command was refused, without any effect.
     Refused(Refused),
-    /// A write in causal mode was made. `dot` identifies the last write for the request.
+    /// A request has written in causal mode. `dot` is the unique id of its last write.
     Originated {
         dot: Dot,
         revision: u64,
@@ -68,7 +68,7 @@ pub enum Outcome {
         value: i64,
         revision: u64,
     },
-    /// A simple transaction (`txn`) was executed.
+    /// A `txn` request was executed. Unlike `transact`, this kind of transaction can't be nested.
     Txn {
         /// Whether the transaction's conditions held.
         succeeded: bool,
@@ -104,12 +104,12 @@ pub enum Outcome {
         /// Whether the claim existed, and so was released.
         released: bool,
     },
-    /// A command without a result was applied, such as a tick or a member's report.
+    /// An internal command that has no result was applied, such as a clock tick.
     Ticked,
-    /// A change of mode has begun. It completes once all members have reported that they hold no
-    /// keys with the prefix.
+    /// A change of a prefix's consistency mode has begun. It completes once every member has
+    /// reported that it holds no keys with that prefix.
     ModeAwaited {
-        /// The index of the log entry that requested the change.
+        /// The index of the log entry that requested the mode change.
         change: u64,
     },
     /// An invitation was created. The number is the index of its log entry.
@@ -137,10 +137,11 @@ pub enum Outcome {
     },
     /// A member's client URLs were set; `true` if that changed them.
     UrlsSet(bool),
-    /// The ids of the secrets that the cluster accepts, and whether the command changed them.
+    /// The result of a command on cluster secrets: the ids of the secrets that are now accepted,
+    /// and whether the command changed that set.
     Secrets(Vec<InvitationId>, bool),
-    /// An agent was revoked. The fields say whether the agent existed, and name its invitation if
-    /// that is still open.
+    /// An agent's enrolment was revoked. The first field says whether the agent existed. The second
+    /// is the agent's invitation, if that can still be used to enrol.
     AgentRevoked(bool, Option<InvitationId>),
     /// The users or roles of etcd's clients were changed. The number is the new auth revision.
     #[doc(hidden)]
@@ -242,8 +243,9 @@ impl Outcome {
         })
     }
 
-    /// For each page in this outcome that was truncated to fit the answer: the revision at which
-    /// the client can read the rest, and whether the page has no items at all.
+    /// Yields one item for each page of keys in this outcome that was truncated to fit into the
+    /// answer. The item has the revision at which the client can read the remaining keys, and
+    /// whether the page was left empty.
     pub(crate) fn cut_at(&self) -> impl Iterator<Item = (u64, bool)> {
         let steps = if let Self::Transacted { results, .. } = self { &results[..] } else { &[] };
         let own =
@@ -255,8 +257,8 @@ impl Outcome {
             .filter_map(|rows| Some((rows.revision?, rows.items.is_empty())))
     }
 
-    /// Whether this stands in for an outcome whose values were dropped to save memory. It then only
-    /// says that the command was executed.
+    /// Whether this is a placeholder for a remembered outcome whose values were dropped to save
+    /// memory. A client that retries the command then learns only that it was executed.
     pub fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))
     }
@@ -312,7 +314,8 @@ impl OpOutcome {
         }
     }
 
-    /// An upper bound on this outcome's size in a JSON answer, and therefore also in a frame.
+    /// An upper bound on this outcome's size in a JSON answer, in bytes. The binary encoding is no
+    /// larger.
     pub fn line_bytes(&self) -> u64 {
         const BASE: u64 = ITEM_LINE_BYTES as u64;
         let value = |bytes: &[u8]| bytes::line_bytes(bytes) as u64;
@@ -369,7 +372,8 @@ pub enum Refused {
     OtherMode(Mode),
     /// The client has already used this request id for a different command.
     OtherCommand,
-    /// The request id is so old that it is unknown whether the command was executed.
+    /// The request id is too old to be remembered, so it is unknown whether the command has already
+    /// been executed.
     Forgotten,
     /// The mode table is full.
     TooManyModes,
@@ -392,25 +396,28 @@ pub enum Refused {
     NotANumber,
     /// The sum does not fit into 64 bits.
     Overflow,
-    /// The answer would be too large to send or, with a `once` id, to remember for a day.
+    /// The answer would be too large to send. With an idempotency key (`once` id) the limit is
+    /// lower, because the answer is remembered for a day.
     TooLarge,
     /// The lock is not free, and the client did not want to wait.
     Busy,
-    /// The `once` id was already used for a different command.
+    /// The idempotency key (`once` id) was already used for a different command.
     OtherOnce,
-    /// Too many `once` ids are remembered.
+    /// The table of idempotency keys (`once` ids) is full.
     TooManyOnce,
     /// The revision to compact to does not exist yet.
     Future,
     /// The session table, which detects retries, has no space for another client.
     TooManyClients,
-    /// Another change of modes is under way.
+    /// Another change of a prefix's consistency mode is still in progress.
     OtherChange,
     /// The transaction would remove too many keys.
     TooManyKeys,
-    /// The command was already executed, but the values in its answer were dropped to save memory.
+    /// This is a retry of a command that was already executed. Its original answer can't be
+    /// repeated, because the values in it were dropped to save memory.
     Untold,
-    /// Like `Untold`, for a command that changed nothing.
+    /// This is a retry of a command that was already executed, and changed nothing. The values in
+    /// its original answer were dropped to save memory.
     UntoldUnchanged,
     Trust(Distrust),
     /// The key does not exist, but the command needs its current value or lease.
@@ -434,7 +441,8 @@ pub enum Refused {
     Auth(AuthRefusal),
 }
 
-/// Why a command was refused, for reasons of invitations, secrets, access rules or lease owners.
+/// Why a command was refused that concerns invitations, cluster secrets, access rules or the
+/// ownership of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Distrust {
     NoInvitation,
@@ -443,7 +451,7 @@ pub enum Distrust {
     NotOwner,
     /// Adding the first access rule needs a confirmation, which the request lacks.
     FirstRule,
-    /// Removing the last access rule needs a confirmation, which the request lacks.
+    /// The request would remove the last access rule, but lacks the confirmation that this needs.
     LastRule,
     NoRule,
     TooManyRules,

@@ -13,15 +13,15 @@ use crate::value::Value;
 /// The most keys on a page, so that one list does not delay other clients for long.
 pub(crate) const PAGE_ITEMS_MAX: usize = 10_000;
 
-/// The size of keys and values at which a page ends; the item that exceeds it is the page's last.
-/// The page still fits into a line with that item, even if JSON escapes make it six times as long.
+/// A page of results ends with the item that brings its keys and values to this many bytes. The
+/// page still fits into one answer, even if JSON escaping makes it six times as long.
 pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 
 /// The JSON overhead of one item beyond its key and value: field names and numbers.
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
-/// The size budget of a list's page as JSON. Keys, values and the overhead of items share it, so a
-/// page with fewer items can hold larger ones.
+/// The size limit for one page of a `list` answer, in bytes of JSON. It covers keys, values and the
+/// fixed overhead of each item together, so a page with fewer items can hold larger ones.
 pub(crate) const LIST_BYTES_MAX: usize =
     ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 

@@ -22,44 +22,55 @@ use std::time::Duration;
 
 use crate::time::micros;
 
-/// How long a restore or a recovery waits before it reads the clock. The pause puts the revisions
-/// of a previous restore far enough behind for history to recognise them as lost.
+/// How long a restore or a recovery waits before it derives its new revision from the wall clock.
+/// The wait leaves a wide gap above the revisions of any previous restore. History needs that gap
+/// to recognise those revisions as lost.
 pub const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The Unix times, in microseconds, that are accepted as correct: the years 2026 to 2096. The upper
-/// bound keeps revisions below 2^52, as backups require.
+/// The range in which a restore or a recovery trusts the wall clock, as Unix times in microseconds:
+/// the years 2026 to 2096. Revisions are derived from this time, and the upper bound keeps them
+/// below 2^52, as backups require.
 const PLAUSIBLE_US: Range<u64> = 1_767_225_600_000_000..4_000_000_000_000_000;
 
-/// The highest revision that a user may request a restore or a recovery to continue above.
+/// The largest value of `--revision-above`, the flag that makes a restore or a recovery continue
+/// above a given revision.
 pub const REVISION_ABOVE_MAX: u64 = PLAUSIBLE_US.end;
 
-/// The scale of 14-digit revisions. Each step on it stands for [`SHORT_STEP_US`] since 2026.
+/// The 14-digit revisions. A restore or a recovery derives a revision in this range from the wall
+/// clock: the start of the range, plus one for every [`SHORT_STEP_US`] microseconds since 2026.
 const SHORT_REVISIONS: Range<u64> = 10_000_000_000_000..100_000_000_000_000;
 const SHORT_STEP_US: u64 = 10;
 
-/// All releases interpret a revision from this one on as a Unix time in microseconds.
+/// A revision at or above this value is taken to stem from a restore or a recovery that used the
+/// Unix time in microseconds as its revision. All releases agree on this.
 const LONG_REVISION_MIN: u64 = 1_000_000_000_000_000;
 
-/// The fewest revisions that a jump by the clock skips.
+/// The fewest revisions that a restore or a recovery skips when it derives its new revision from
+/// the wall clock.
 const GAP_MIN: u64 = 1_000_000;
 
-/// A distance between revisions that always counts as a gap. It is half of the smallest fixed gap,
-/// which is added when the clock is wrong.
+/// A jump of at least this many revisions is always attributed to a restore or a recovery. If the
+/// wall clock is wrong, those skip a fixed number of revisions, which is at least twice this value.
 const FIXED_GAP_MIN: u64 = 1 << 30;
 
-/// The longest wait for the clock to leave a gap. If it would take longer, the clock is behind the
-/// data, and a fixed gap is used instead.
+/// The longest that a restore or a recovery waits for the wall clock to yield a high enough
+/// revision. If the wait would be longer, the clock is taken to be behind, and a fixed number of
+/// revisions is skipped instead.
 const GAP_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Returns the revision at which to continue after `reached`: the clock's reading if that is far
-/// enough ahead, or else `reached + gap`.
+/// Returns the revision at which a cluster continues after a restore or a recovery. `reached` is
+/// the highest known revision. The result is derived from the Unix time `unix_us` if that puts it
+/// far enough above `reached`, and is `reached + gap` otherwise.
 pub fn revision_after(reached: u64, gap: u64, unix_us: u64) -> u64 {
     let reading = clock_reading(reached, unix_us);
     reading.filter(|reading| *reading >= reached + GAP_MIN).unwrap_or(reached + gap)
 }
 
-/// Converts the time `unix_us` to a revision, on the scale that `reached` calls for (see the
-/// module's table). Returns `None` if the time is implausible, or beyond that scale.
+/// Converts the Unix time `unix_us` to a revision for a restore or a recovery. If `reached`, the
+/// highest known revision, is below 10^14, the result is 10^13 plus the time since 2026 in units of
+/// 10 µs. Otherwise it is `unix_us` itself.
+///
+/// Returns `None` if the time is implausible, or if the first formula would exceed 14 digits.
 pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     let since_2026 = Some(unix_us).filter(|time| PLAUSIBLE_US.contains(time))? - PLAUSIBLE_US.start;
     if reached >= SHORT_REVISIONS.end {
@@ -69,8 +80,9 @@ pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     SHORT_REVISIONS.contains(&reading).then_some(reading)
 }
 
-/// Returns how long to wait until the clock's reading is far enough beyond `reached`. A wait is
-/// needed if `reached` stems from a jump a few seconds ago.
+/// Returns how long a restore or a recovery must wait until the revision that it derives from the
+/// wall clock is far enough above `reached`, the highest known revision. A wait is needed if
+/// another restore or recovery ran a few seconds ago.
 pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
     let missing = clock_reading(reached, unix_us)
         .map_or(0, |reading| (reached + GAP_MIN).saturating_sub(reading));
@@ -79,17 +91,20 @@ pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
     if wait <= GAP_WAIT_MAX { wait } else { Duration::ZERO }
 }
 
-/// Returns the log index at which to continue, which is at least `least`.
+/// Returns the log index at which a cluster continues after a restore or a recovery. This is the
+/// Unix time `unix_us` if that is plausible and at least `least`. Otherwise it is `least` plus a
+/// pseudo-random offset taken from the time.
 ///
-/// Lease ids are derived from log indexes, and only have to be unique. So the index may be ahead of
-/// the clock, as after a recovery. The time then serves as a pseudo-random offset.
+/// Unlike a revision, the index may be ahead of the clock: the lease ids that are derived from it
+/// only have to be unique.
 pub fn index_from(least: u64, unix_us: u64) -> u64 {
     let is_usable = unix_us >= least && PLAUSIBLE_US.contains(&unix_us);
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }
 }
 
-/// A stretch of revisions without changes of keys: `revision` lies between the changes at
-/// `previous` and `next`.
+/// A range of revisions in which no key changed, used to detect revisions that a restore has
+/// skipped. `revision` is the one in question; `previous` and `next` are the nearest revisions with
+/// changes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnchangedRun {
     pub(super) previous: u64,
@@ -98,12 +113,14 @@ pub(super) struct UnchangedRun {
 }
 
 impl UnchangedRun {
-    /// Whether a restore or a recovery has skipped `revision`, judging by the length of the
-    /// stretch. If lock claims alone have used that many revisions, this is wrongly true, and a
-    /// reader that is so far behind starts again needlessly.
+    /// Whether a restore or a recovery has skipped `revision`. This is inferred from a long range
+    /// of revisions in which no key changed. Lock requests also use revisions without changing
+    /// keys, so very many of them cause a false positive. A reader that is so far behind then
+    /// starts again needlessly.
     ///
-    /// The outcomes of transactions depend on this. So gaps between 14-digit revisions count only
-    /// from cluster version 5 on, when all members recognise them.
+    /// The result affects the outcomes of transactions, so all members must agree on it. Gaps
+    /// between 14-digit revisions therefore count only from cluster version 5 on, when all members
+    /// recognise them.
     pub(super) fn is_gap(self, cluster_version: u32) -> bool {
         let distance = self.next.saturating_sub(self.revision);
         let is_after_pause = distance >= micros(RESTORE_PAUSE) / SHORT_STEP_US;

@@ -51,8 +51,9 @@ use crate::ops::request::{OnceId, Request};
 use crate::ops::served::RaftLoggedRequest;
 use crate::term::Stamp;
 
-/// The most expired clients that one `Tick` removes, and the most outcomes that one `ForgetValues`
-/// shrinks, so that applying these entries stays fast.
+/// Limits the cleanup that one log entry does, so that applying it stays fast. A `Tick` removes at
+/// most this many expired client sessions. A `ForgetValues` drops the values of at most this many
+/// remembered outcomes.
 const FORGOTTEN_AT_ONCE: usize = 4_096;
 
 /// The approximate memory for a key beyond its name and value, in bytes.
@@ -80,8 +81,8 @@ pub struct State {
     pub agents: Arc<Agents>,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
-    /// The log's clock, which expires leases. It never goes back, and stops while there is no
-    /// leader.
+    /// The time in milliseconds on the clock that leaders write into log entries. Leases expire by
+    /// this clock. It never goes back, and stops while there is no leader.
     pub log_ms: u64,
     /// When a backup was last reported as stored, in milliseconds since 1970.
     pub backup_ms: Option<u64>,
@@ -208,8 +209,8 @@ impl State {
         let tagged = tagged(proposal);
         match self.known(proposal, tagged) {
             Known::Done(outcome) => {
-                // Record the write in this client's session, even if it was found only by its
-                // `once` id.
+                // The write is a retry. If only its idempotency key revealed that, this client's
+                // session does not know the write yet, so record it there too.
                 if let Some((tag, hash)) = tagged
                     && self.sessions.admits(tag.client)
                     && self.sessions.look_up(tag, hash) == Known::New
@@ -389,8 +390,8 @@ impl State {
         }
     }
 
-    /// Returns the compaction revision that keeps only the changes of the last `age_ms` before the
-    /// time `log_ms` of the log's clock.
+    /// Returns the revision to compact to, so that history keeps only the changes of the last
+    /// `age_ms`. `log_ms` is the current time on the clock in Raft's log entries.
     pub fn first_within(&self, log_ms: u64, age_ms: u64) -> u64 {
         self.history.first_since(log_ms.saturating_sub(age_ms)).min(self.revision)
     }

@@ -49,7 +49,8 @@ pub struct Watch {
     /// The request id that the client chose, which is repeated in each line of the watch.
     pub id: Option<Id>,
     pub selection: Selection,
-    /// The modes of the watched keys. The watch's revisions are those of the first mode.
+    /// The consistency modes of the watched keys. Each mode counts its own revisions; the watch
+    /// reports its position in those of the first mode.
     pub modes: Vec<Mode>,
     /// Whether events have the previous value.
     pub previous: bool,
@@ -72,8 +73,8 @@ struct OpenWatch {
 /// All watches of a node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// The watches are boxed, because ascending ids leave the B-tree's nodes half empty, and empty
-    /// slots of full size would waste memory.
+    /// All open watches, by request. They are boxed to save memory: ascending ids leave the
+    /// B-tree's nodes half empty, and each empty slot would otherwise be as large as a watch.
     all: BTreeMap<RequestId, Box<OpenWatch>>,
     names: BTreeMap<(u64, Id), RequestId>,
     live: BTreeMap<Mode, WatchGroups>,
@@ -81,7 +82,8 @@ pub struct Watches {
     /// For causal and broadcast mode, which have no history: the changed keys that slow watches
     /// have yet to be sent.
     unsent: BTreeMap<Mode, UnsentWatchKeyQueue>,
-    /// The watches with so much unread output that they need to hear when their client has read it.
+    /// The watches that have much unread output. The node waits to learn that their clients have
+    /// read it, and then resets their count of unread output.
     awaiting_read: BTreeSet<RequestId>,
     /// When each watch's next progress line is due.
     progress: Timers<RequestId>,
@@ -89,7 +91,8 @@ pub struct Watches {
     ranges: usize,
     /// The watches that begin in the future, with their first revision.
     future: BTreeSet<(u64, RequestId)>,
-    /// The revision in raft mode up to which all changes were sent to the live watches.
+    /// The raft-mode revision up to which changes have been sent to all watches that are not
+    /// lagging.
     position: u64,
 }
 
@@ -199,8 +202,8 @@ impl Watches {
         self.all.is_empty()
     }
 
-    /// Whether any `watch_range` is open. The client of such a watch may end it, and resume it soon
-    /// after.
+    /// Whether any `watch_range` request is open. Its client may end the watch and resume it soon
+    /// after, so the node should keep compacted history for a while.
     pub(crate) fn may_pause(&self) -> bool {
         self.ranges > 0
     }
@@ -215,14 +218,14 @@ impl Watches {
         self.all.get(&request).map(|open| &open.watch)
     }
 
-    /// Whether a watch is a `watch_range`, which follows only keys in raft mode, even if modes
-    /// change.
+    /// Whether the watch `request` was started by `watch_range`. Such a watch follows only keys in
+    /// raft mode, even if the mode of a prefix changes later.
     pub(crate) fn is_of_range(&self, request: RequestId) -> bool {
         self.all.get(&request).is_some_and(|open| open.filter.span.is_some())
     }
 
-    /// Returns the revision in raft mode up to which the watches `ids` of a connection were sent
-    /// all changes. `None` means all watches of the connection.
+    /// Returns the raft-mode revision up to which the given watches of `connection` have been sent
+    /// all their changes. If `ids` is `None`, all watches of the connection are considered.
     pub(crate) fn sent_up_to(&self, connection: u64, ids: Option<&[Id]>) -> u64 {
         let id = |sequence| RequestId { connection, sequence };
         let behind =
@@ -355,8 +358,8 @@ impl Watches {
     }
 }
 
-/// Whether the changes after `revision` can't be sent to live watches in one step, because they are
-/// compacted or too many.
+/// Whether the changes after `revision` can't be sent to watches all at once, because some are
+/// compacted or there are too many. The watches must then catch up from history.
 pub(crate) fn is_jump(history: &History, revision: u64) -> bool {
     const CHANGES_MAX: usize = 32_768;
     revision + 1 < history.floor() || history.len_after(revision) > CHANGES_MAX

@@ -30,8 +30,9 @@ pub(super) struct OpenReadAccessTracker {
     open: BTreeMap<RequestId, AccessCheckedRead>,
     /// The access rules against which the open reads were last checked.
     checked_rules: Arc<Rules>,
-    /// Requests to remove from `open` at the end of this commit. They stay until then, because the
-    /// commit may still contain answers to them.
+    /// The finished or abandoned reads, which are removed from `open` after the current batch of
+    /// answers is filtered. They can't be removed earlier, because that batch may still have
+    /// answers to them.
     ended: Vec<RequestId>,
 }
 
@@ -41,14 +42,18 @@ struct AccessCheckedRead {
     request: Request,
     /// The cached result of [`Self::check_access`]. It is reset when the access rules change.
     verdict: Option<Result<Option<Visible>, Failure>>,
-    /// For a watch: the modes in which the client awaits the last line of a batch of events (a line
-    /// without `more`). That line is sent even if all its events are hidden.
+    /// For a watch: the modes in which the client has received only a part of a batch of events,
+    /// and waits for the final message (the one without `more`). That message must be sent even if
+    /// the access rules hide all its events.
     unfinished: BTreeSet<Option<Mode>>,
 }
 
-/// Caches, for one commit, which events of a batch a user may see. Watches that share a batch also
-/// share the filtered batch, because a copy for each watch could take unbounded memory. The key is
-/// the batch's address, so the cache holds on to the batch to keep that address unique.
+/// Caches the result of filtering a batch of watch events by the access rules, while one round of
+/// answers is sent. Watches that share a batch thus share the filtered batch too; a copy for each
+/// watch could take unbounded memory.
+///
+/// The cache's key is the batch's address. Each entry keeps its batch alive, so that the address is
+/// not reused.
 #[derive(Default)]
 struct VisibleEventCache(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
 
@@ -90,7 +95,8 @@ impl Node {
             return Err(Failure::new(ErrorCode::Denied, "only members have client URLs"));
         }
         let known = self.check_joined().and_then(|()| self.mode_of(""));
-        // A `wait` may begin before the rules are known, because its answer is checked later.
+        // Refuse the request if this node does not know the access rules yet. A `wait` is exempt,
+        // because its answer is checked against the rules later.
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
             known?;
         }
@@ -100,7 +106,8 @@ impl Node {
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             self.check_lease_contents(limited, call.request.unwrapped())?;
-            // A user who may only read must not fill the tables that deduplicate writes.
+            // Request ids and idempotency keys (`once`) are stored to detect retried writes. A user
+            // who may not write must not fill those tables: drop the id, and refuse the key.
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
@@ -111,9 +118,9 @@ impl Node {
         self.check_rules_are_current(&call.request, user)
     }
 
-    /// Checks that the rules let a user show or renew their own lease, given the keys and locks
-    /// that it holds. Ownership is not checked here: the state machine refuses changes to another
-    /// user's lease.
+    /// Checks that the access rules let a user show or renew their own lease, given the keys and
+    /// locks that are attached to it. Other users' leases pass this check; the state machine
+    /// refuses changes to them later.
     fn check_lease_contents(&self, limited: Limited<'_>, request: &Request) -> Result<(), Failure> {
         let Limited { rules, user } = limited;
         let own = |id| {
@@ -127,8 +134,9 @@ impl Node {
         {
             return limited.knows(lease.keys.iter());
         }
-        // Registrations and locks must not outlast the rule that allowed them. So refuse to renew a
-        // non-empty lease if the user may no longer write any of its keys or take any of its locks.
+        // A lease must not keep keys or locks alive after its user has lost access to them. So
+        // refuse to renew a non-empty lease unless the user may still write one of its keys, or
+        // take one of its locks.
         if let Request::LeaseKeepAlive(keep_alive) | Request::LeaseKeepAliveUnlogged(keep_alive) =
             request
             && let Some(lease) = own(keep_alive.lease)
@@ -190,16 +198,16 @@ impl Node {
         Ok(raft_mode.state().authorize(Some(&user), request)?)
     }
 
-    /// Refuses a write while this node can't apply committed entries, because it may have missed
-    /// the revocation of a permission.
+    /// Refuses a write while this node can't apply committed log entries. The node's access rules
+    /// may then be outdated, and allow what has since been revoked.
     ///
-    /// Causal and broadcast writes are still allowed while there is no leader. Any node may then
-    /// have outdated rules, and those modes must stay writable.
+    /// While there is no leader, writes in causal and broadcast mode are still allowed. Any node
+    /// may then have outdated rules, and those modes must stay writable.
     fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // Allow deletions by local users whom no rule limits: only a node's own clients can delete
-        // causal keys to free its disk.
+        // A full disk can stop this node from applying entries, and only its own clients can free
+        // space by deleting causal keys. So allow deletions by local users whom no rule limits.
         let frees_space = matches!(request, Request::Delete(_))
             && !raft_mode.state().rules.has_local()
             && !user.is_role();
@@ -319,7 +327,8 @@ impl AccessCheckedRead {
     ) -> bool {
         let verdict = self.check_access(rules);
         match answer {
-            // Always confirm that a watch has begun. If it is denied by now, its last line says so.
+            // Always pass on the reply that confirms the start of a watch. If the access rules deny
+            // the watch by now, the message that ends the watch reports the denial.
             Answer::Reply(_, Ok(Reply::Watch(begun))) => {
                 self.unfinished.extend(begun.state.iter().copied().map(Some));
             }

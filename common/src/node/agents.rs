@@ -22,8 +22,8 @@ impl Node {
         self.raft_mode.as_ref().map(|raft_mode| (&raft_mode.state().agents, raft_mode.read_stamp()))
     }
 
-    /// Returns a warning for `explain` that lists the agents which have not enrolled again since
-    /// the cluster was restored, if there are any.
+    /// Returns a warning for `explain` about the agents that have not enrolled again since the
+    /// cluster was restored from a backup. Returns `None` if there are no such agents.
     pub(super) fn awaited_agents(&self) -> Option<Fact> {
         let (agents, now) = self.agents()?;
         let mut awaited = agents.awaited(now);
@@ -48,9 +48,12 @@ impl Node {
             && self.ready(now, &HostFacts::default()).ok
     }
 
-    /// Returns whether this node merely waits for an ordinary election: it hears no leader, but is
-    /// in good standing and reaches a majority. `fresh_at`, the last time at which
-    /// [`Self::is_fresh`] was true, must be less than two election timeouts ago.
+    /// Returns whether this node is only waiting for an ordinary Raft election to finish. All of
+    /// these must hold:
+    ///
+    /// - It does not hear from a leader, but is connected to a majority of the voters.
+    /// - It was not removed, and its state has not diverged from that of the other members.
+    /// - `fresh_at`, when [`Self::is_fresh`] was last true, is less than two election timeouts ago.
     #[doc(hidden)]
     pub fn awaits_election(&self, now: Time, fresh_at: Time) -> bool {
         now.since(fresh_at) < self.config.election_timeout * 2
@@ -72,8 +75,9 @@ impl Node {
         }
     }
 
-    /// Records that nothing listens at the address of `member`, which therefore serves no agents.
-    /// This handler of `Input::PortClosed` is public because released programs call it.
+    /// Records that nothing listens at the address of `member`, so no agent can be connected to
+    /// that member. This method handles `Input::PortClosed`, and is public only for backward
+    /// compatibility.
     #[doc(hidden)]
     pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
         if let Some(raft_mode) = &mut self.raft_mode {

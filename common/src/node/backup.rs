@@ -20,8 +20,8 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
-// A restore must skip more revisions than a recovery does, because the restored backup may predate
-// a recovery.
+// A restore from a backup must skip more revisions than a recovery from a lost majority. The backup
+// may predate such a recovery, and the restored cluster must not reuse the recovery's revisions.
 const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
@@ -71,18 +71,20 @@ impl Node {
         }
     }
 
-    /// Returns the snapshot with which this node continues as the only member of its cluster.
-    /// Returns `None` if the node has no log, or is not a member.
+    /// Returns the snapshot with which this node continues as the only member, after its cluster
+    /// has lost the majority. Returns `None` if the node has no log, or is not a member.
     ///
     /// The snapshot marks the other members as removed, so they stop when they connect to this
-    /// node. They may have reached later revisions, so the snapshot skips ahead and compacts the
-    /// history: none of their revisions is reused, and no watch can resume from one.
+    /// node. They may have reached later revisions than this node. So the snapshot skips ahead,
+    /// which avoids reusing those revisions. It also compacts the history, so that no watch can
+    /// resume from one of them.
     pub fn into_survivor(self) -> Option<Snapshot> {
         self.into_survivor_snapshot(0)
     }
 
-    /// Implements [`Self::into_survivor`]. The new revision and log index are derived from
-    /// `unix_us`, the Unix time in microseconds, if that time is plausible and far enough ahead.
+    /// Builds the snapshot with which this node continues as the only member of its cluster (see
+    /// [`Self::into_survivor`]). The new revision and log index are derived from `unix_us`, the
+    /// Unix time in microseconds, if that time is plausible and yields high enough numbers.
     pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);
@@ -109,8 +111,9 @@ impl Node {
         Some(Duration::from_millis(age_ms))
     }
 
-    /// Returns the report of the last backup that this node sends to its peers. Returns `None` if
-    /// it knows of no backup, or if the cluster records backups in its log.
+    /// Returns this node's report about the last backup, which members exchange in a cluster
+    /// without a Raft log. Returns `None` if the node knows of no backup, or if the cluster has a
+    /// log.
     pub fn last_backup(&self, now: Time) -> Option<LastBackup> {
         let (heard, last) = self.known_backup?;
         Some(LastBackup { age_ms: last.age_ms.saturating_add(millis(now.since(heard))), ..last })
@@ -126,7 +129,8 @@ impl Node {
         }
     }
 
-    /// Answers `backup_done` in a cluster without a log.
+    /// Records that a backup was just stored, and returns the reply to the `backup_done` request.
+    /// Only a cluster without a Raft log uses this.
     pub(super) fn record_backup(&mut self, now: Time) -> Reply {
         self.hear_of_backup(now, LastBackup { clock: self.clock, age_ms: 0 });
         Reply::BackedUp(BackedUp { unix_ms: self.unix_ms(now) })

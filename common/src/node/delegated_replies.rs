@@ -11,25 +11,29 @@ use crate::raft::SendTiming;
 use crate::raft_mode::{BackgroundJob, RaftReplyPart, RaftReplyPartContent};
 
 impl Node {
-    /// Makes the driver build the successful replies to `member_invite` and `backup`. The driver
-    /// must then use [`Self::submit`], and answer the requests in [`super::Submitted::delegated`].
-    /// By default the node answers these requests itself, with no token and no backup data.
+    /// Leaves the successful replies to `member_invite` and `backup` to the code that drives this
+    /// node, such as the daemon. That code must then use [`Self::submit`], and answer the requests
+    /// in [`super::Submitted::delegated`].
+    ///
+    /// By default the node answers these requests itself, without an invitation token or backup
+    /// data.
     pub fn delegate_replies(&mut self) {
         self.delegates_replies = true;
     }
 
-    /// Takes the long jobs that the driver must run outside its main loop. After a job ends, the
-    /// driver must call [`Self::submit`] again.
+    /// Returns the long-running jobs that the caller must run outside its main loop. After a job
+    /// ends, the caller must call [`Self::submit`] again.
     ///
-    /// From this call on, work becomes a job if it costs more than examining `cost_max` keys. If
-    /// the driver never calls this method, the node does all work itself.
+    /// From this call on, the node turns any work into such a job if it costs more than examining
+    /// `cost_max` keys. If this method is never called, the node does all work inline.
     #[doc(hidden)]
     pub fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.raft_mode.as_mut().map(|raft_mode| raft_mode.take_jobs(cost_max)).unwrap_or_default()
     }
 
-    /// Returns whether raft mode supplies only a part of the reply to `request`, which the node or
-    /// its driver then completes.
+    /// Returns whether raft mode can build only a part of the reply to `request`. The node
+    /// completes a `list` whose keys may be in several modes. The code that drives the node may
+    /// complete the replies to invitations and backups.
     pub(super) fn needs_contribution(&self, request: &Request) -> bool {
         if let Request::List(range) = request {
             return !request.takes_consensus() && self.may_span_modes(range);
@@ -52,7 +56,8 @@ impl Node {
             RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
-            // All keys with the prefix turned out to be in raft mode, so the page is complete.
+            // The `list` might have spanned several modes, but all keys with its prefix are in raft
+            // mode. So raft mode's page is the complete answer.
             RaftReplyPartContent::Page(range, page)
                 if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
             {
@@ -73,8 +78,9 @@ impl Node {
         }
     }
 
-    /// In a cluster without a log: builds the reply from `facts`, or delegates it to the driver and
-    /// returns `None`.
+    /// Builds the reply to an invitation or backup request from `facts`, in a cluster without a
+    /// Raft log. After [`Self::delegate_replies`], it instead queues the reply for the code that
+    /// drives this node, and returns `None`.
     pub(super) fn reply_or_delegate(
         &mut self,
         request: RequestId,

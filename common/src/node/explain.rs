@@ -37,8 +37,8 @@ impl Node {
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
         let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
-            // Ignore the configured mode until the node has joined: it applies only to a cluster
-            // that this node would create.
+            // The node has not joined a cluster, so ignore `mode`: the configured mode applies only
+            // if this node creates a new cluster.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),
@@ -86,7 +86,8 @@ impl Node {
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
             next = advice.with_refusal_advice(next, has_leader);
         }
-        // With a hanging disk, requests work only until the backlog is full or the term ends.
+        // If this node's disk hangs, warn although requests still work. They will fail once too
+        // many writes wait for the disk, or the Raft term ends.
         if let Some(hang) = hang_warning(&self.config.name, self.syncing_for(now)).filter(|_| ok) {
             let next = Some("check this node's disk, and use another node meanwhile".to_owned());
             let verdict = format!("{subject} may fail: {hang}");
@@ -95,8 +96,9 @@ impl Node {
         findings.host.explanation(ok, verdict, facts, next)
     }
 
-    /// Names the modes among causal and broadcast that have prefixes and currently work on this
-    /// node. Returns `None` if neither does.
+    /// Returns "causal", "broadcast" or both, for the verdict of `explain`. A mode is named if some
+    /// prefix uses it, and it currently works on this node. Returns `None` if neither mode
+    /// qualifies.
     fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
         let causal = self.has_causal_keys() && self.check_causal().is_ok() && has_space;

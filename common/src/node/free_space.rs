@@ -39,14 +39,16 @@ impl Node {
         let unsaved = raft + causal;
         let taken = raft + causal + bytes as u64;
         self.postponed_bytes = self.postponed_bytes.max(effects.allowance.lacked);
-        // The input may be the leader's resend of entries that did not fit before, so take the
-        // larger of the two sizes instead of their sum.
+        // Reserve space for the input, and for the leader's entries that this node last rejected
+        // for lack of space. The input may be those same entries, sent again, so take the larger
+        // size instead of the sum.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
         let needed = unsaved + sent + self.postponed_bytes as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
         let free_space = match storage.reserve(needed, log_bytes_max)? {
             free_space @ (FreeSpace::Free | FreeSpace::Tight) => free_space,
-            // Subtract the inputs that were accepted before the disk filled up, but are not saved.
+            // The disk is full, and only its emergency reserve is left. Deduct the inputs that were
+            // already accepted, but are not saved yet.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
         effects.allowance = BatchLogSpaceBudget::of(storage.reserved_bytes().saturating_sub(taken));
@@ -87,9 +89,9 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // Leave space for the input in the next snapshot if it may be a causal write, which peers
-        // send unannounced. Raft needs no such margin: a leader checks for space before it
-        // proposes.
+        // The input may be a causal write, which would enlarge the next snapshot. Peers send such
+        // writes without asking, so leave space for it. Raft needs no such margin, because a leader
+        // checks for space before it proposes.
         let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))

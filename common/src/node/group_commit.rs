@@ -12,28 +12,32 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// No pause follows a sync that is faster than this. The clients could not write again in so short
-/// a time, and the event loop's timer could not measure it.
+/// Group commit pauses to collect more writes only after a disk sync that took at least this long.
+/// A shorter pause would give clients no time to write again, and the event loop's timer could not
+/// measure it.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(4);
 
-/// The longest pause between two syncs. A pause is also limited to half the last sync's duration.
+/// The longest that group commit delays a disk sync to collect more writes. The delay is also
+/// limited to half the duration of the last sync.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// How many syncs run without a pause after a pause that collected too few entries. This limits the
-/// cost of useless pauses to 3 % of the time.
+/// If delaying a disk sync has collected too few log entries, this many syncs then run without a
+/// delay. That limits useless delays to 3 % of the time.
 const SYNCS_WITHOUT_PAUSE: u32 = 16;
 
 /// Decides when the next sync of Raft's log begins.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommitDelay {
     pause: Option<GroupCommitPause>,
-    /// The peak number of uncommitted entries since the last sync ended.
+    /// The peak number of uncommitted Raft entries since the last disk sync ended. The next group
+    /// commit tries to collect this many entries.
     in_flight: u64,
-    /// How many more syncs run without a pause.
+    /// How many more disk syncs start at once, without waiting to collect more writes.
     skips: u32,
 }
 
-/// A pause that ends at the time `until`, or as soon as `entries` entries wait to be saved.
+/// A delay of the next disk sync, to collect more writes for a group commit. It ends at the time
+/// `until`, or as soon as `entries` log entries wait to be saved.
 #[derive(Debug, Clone, Copy)]
 struct GroupCommitPause {
     until: Time,
@@ -45,7 +49,8 @@ impl GroupCommitDelay {
         self.in_flight = self.in_flight.max(entries);
     }
 
-    /// Handles the end of a sync that lasted `took`, and starts a pause if that is likely to help.
+    /// Handles the end of a disk sync that lasted `took`. If the sync was slow and several entries
+    /// were in flight, delays the next sync so that it can cover more writes.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
         let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {
@@ -55,9 +60,11 @@ impl GroupCommitDelay {
         }
     }
 
-    /// Returns whether the next sync should keep waiting, and ends the pause if not. `unsaved` is
-    /// the number of Raft entries that wait to be saved. It is `None` if any other record waits,
-    /// which ends the pause.
+    /// Returns whether the next disk sync should keep waiting for more writes. If not, the wait
+    /// ends.
+    ///
+    /// `unsaved` is the number of Raft entries that wait to be saved. Pass `None` if any other kind
+    /// of record waits too; the sync then starts at once.
     pub(super) fn keeps_pausing(&mut self, now: Time, unsaved: Option<u64>) -> bool {
         let (Some(pause), Some(unsaved)) = (self.pause.take(), unsaved) else { return false };
         if now < pause.until && unsaved < pause.entries {
@@ -68,7 +75,8 @@ impl GroupCommitDelay {
         self.pause.is_some()
     }
 
-    /// Disables pauses for a node that is stopping, because no timer would end them.
+    /// Stops delaying disk syncs for group commit. A node that is shutting down must do this,
+    /// because no timer would end a delay.
     pub(super) fn stop(&mut self) {
         self.pause = None;
         self.skips = u32::MAX;

@@ -25,8 +25,8 @@ pub struct HostFacts {
     /// does not know.
     #[doc(hidden)]
     pub unknown_member: Option<String>,
-    /// Why the daemon reports the node as not ready, whatever the protocols say: the daemon is
-    /// stopping, or has fenced itself.
+    /// If set, the node is reported as not ready for this reason, whatever its protocols say. The
+    /// daemon sets it while it is stopping, or has taken itself out of service (self-fencing).
     #[doc(hidden)]
     pub out_of_service: Option<String>,
     /// The storage limits that the leader has announced. `None` if this node is the leader, or has
@@ -36,9 +36,9 @@ pub struct HostFacts {
 }
 
 impl HostFacts {
-    /// Builds the answer to `explain` from the given parts, and appends the host's warnings to
-    /// `facts`. If `ok` is false and a snapshot did not fit on the disk, advice on that replaces
-    /// `next`.
+    /// Builds the answer to `explain`, and appends this host's warnings to `facts`. `next` is the
+    /// advice for the operator. If `ok` is false and the leader's snapshot did not fit on this
+    /// node's disk, `next` is replaced by advice to free space.
     pub fn explanation(
         &self,
         ok: bool,

@@ -11,8 +11,8 @@ use crate::raft::Raft;
 use crate::raft_mode::snapshot::Snapshot;
 
 impl Node {
-    /// Returns this node's answer to a survey: the end of its log, its leader, and the members that
-    /// it knows.
+    /// Returns what this node knows about the cluster: the end of its log, its leader, and the
+    /// members. `explain` and `recover` collect this from the running members.
     pub fn knowledge(&self) -> Knowledge {
         let logged = |votes: bool| {
             let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
@@ -48,20 +48,22 @@ impl Node {
         })
     }
 
-    /// Returns the generation of this node's log, a number that every recovery raises. Returns
-    /// `None` if the node has no log.
+    /// Returns the generation of this node's Raft log, a number that rises each time the cluster is
+    /// recovered after losing its majority. Returns `None` if the node has no log.
     pub fn generation(&self) -> Option<Generation> {
         Generation::of(self.raft()?.log().last().index)
     }
 
-    /// Like [`Self::into_survivor`], but also marks as removed the members that this node knows
-    /// only from `survey`.
+    /// Returns the snapshot with which this node continues as the only member of its cluster, as
+    /// [`Self::into_survivor`] does. It also marks as removed the members that this node knows only
+    /// from the other nodes' answers in `survey`.
     pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
         self.into_survivor_at(survey, 0)
     }
 
-    /// Like [`Self::into_survivor_of`], but derives the new revision from `unix_us`, the Unix time
-    /// in microseconds, if that time is plausible. The revision then exceeds those of earlier
+    /// Returns the snapshot with which this node continues as the only member of its cluster, as
+    /// [`Self::into_survivor_of`] does. The new revision is derived from `unix_us`, the Unix time
+    /// in microseconds, if that time is plausible. It then exceeds the revisions of earlier
     /// recoveries and restores.
     #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {

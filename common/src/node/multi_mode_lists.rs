@@ -10,16 +10,16 @@ use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Header, Item, List, Reply, Served};
 use crate::protocol::Answer;
 
-/// How long a client should wait before it retries on a node that lacks writes which the client's
-/// session has seen.
+/// The retry delay that a client is given if this node has not yet received all causal writes that
+/// the client's session has seen.
 const BEHIND_RETRY_MS: u64 = 20;
 
 impl Node {
-    /// Returns whether the keys of `range` may be in several modes by the time the list is
-    /// answered.
+    /// Returns whether a `list` of `range` may have to merge keys from several consistency modes.
+    /// This allows for mode changes that the node applies before it answers.
     pub(super) fn may_span_modes(&self, range: &Range) -> bool {
-        // If the client has seen a later revision than this node, that revision may have moved some
-        // of the keys to another mode.
+        // The client may demand a revision that this node has not applied yet. A mode change up to
+        // that revision may move some of the keys out of raft mode.
         let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
         match self.mode_of_all(&range.prefix) {
             Ok(mode) => mode == Mode::Raft && range.min_revision > known,
@@ -27,7 +27,8 @@ impl Node {
         }
     }
 
-    /// Builds the answer to a list across modes from raft mode's header and its page, `replicated`.
+    /// Builds the answer to a `list` whose keys are in several consistency modes. `header` and the
+    /// page `replicated` come from raft mode; this node's causal and broadcast keys are merged in.
     pub(super) fn mixed_list(&self, header: Header, range: &Range, replicated: List) -> Answer {
         // Mark the answer as a local read: the keys of the other modes may be stale.
         let header = Header { mode: None, served: Some(Served::Local), ..header };
@@ -58,8 +59,9 @@ impl Node {
     }
 }
 
-/// Merges two pages that begin at the start of `range` and have no key in common. The result stops
-/// no later than the first `next` key of either page, because keys after that may be missing.
+/// Merges two pages of a `list` that both begin at the start of `range`, and have no key in common.
+/// If either page is incomplete, the result ends before that page's `next` key, because keys from
+/// there on may be missing.
 fn merge(range: &Range, one: List, other: List) -> List {
     if range.count_only {
         let count = one.count + other.count;

@@ -19,8 +19,9 @@ use crate::raft_mode::RaftMode;
 use crate::time::Time;
 use crate::{broadcast, causal, raft, raft_mode};
 
-/// The sync duration from which `explain` reports a disk as slow. Peers learn this duration from a
-/// node's probes, so the node probes them all when it crosses the threshold.
+/// If a disk sync takes at least this long, `explain` reports the disk as slow. Peers learn a
+/// node's sync time from its liveness probes. So the node probes all peers when its sync time
+/// crosses this threshold.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// The minimum time between two reports that the disk has become slow or fast, in election
 /// timeouts.
@@ -29,14 +30,17 @@ const SLOW_REPORT_TIMEOUTS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct PeerProbeDriver {
     prober: Prober,
-    /// The state of broadcast and causal mode at the last flush, to detect changes.
+    /// A summary of broadcast and causal mode's state when it was last checked. If the state
+    /// changes, an extra round of probes is scheduled to notify the peers.
     state: Option<LastHeartbeatModeState>,
-    /// Whether a slow disk was last reported to peers, and when the next report may be sent.
+    /// Whether this node last told its peers that its disk is slow, and the earliest time at which
+    /// it may report a change.
     slow: (bool, Time),
 }
 
-/// A summary of broadcast and causal mode. When it changes, peers need a heartbeat soon.
-/// `is_waiting` says whether a client waits in causal mode.
+/// A summary of the state of broadcast and causal mode, used only to detect changes that peers
+/// should soon learn of from a heartbeat. `is_waiting` says whether a client's request is waiting
+/// in causal mode.
 #[derive(Debug, PartialEq, Eq)]
 struct LastHeartbeatModeState {
     broadcast: (u64, u64),
@@ -93,7 +97,8 @@ impl Node {
         }
     }
 
-    /// Probes a connected peer that has dialled again, because its old link may be dead.
+    /// Handles a new connection attempt from a peer that already has a link to this node. The
+    /// existing link may be dead, so this sends a liveness probe over it.
     pub(super) fn on_knocked(&mut self, now: Time, peer: NodeId) {
         if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.check(now, peer);
@@ -111,15 +116,17 @@ impl Node {
     }
 
     pub(super) fn probe_if_due(&mut self, now: Time, effects: &mut Effects<Self>) {
-        // Take the prober out, because the calls below borrow the whole node. None of them ends a
-        // link, so the prober misses no notification.
+        // If a round of probes is due, move the prober out of `self`, because the calls below
+        // borrow the whole node. None of them closes a link, so the prober misses no link event
+        // meanwhile.
         let Some(mut probing) = self.probing.take_if(|probing| probing.deadline() <= now) else {
             return;
         };
         self.with_membership(effects, |membership| membership.on_round(now));
         let prober = &mut probing.prober;
-        // Probe the leader if it owes an answer. An observer may get the log through another
-        // member, and so would not notice that its own link to the leader is dead.
+        // Probe the leader if it has not answered a forwarded request. This node may get the log
+        // through another member, as an observer can, and would then not notice a dead link to the
+        // leader.
         if let Some(leader) = self.raft_mode.as_ref().and_then(RaftMode::awaited_leader) {
             prober.check_if_silent(now, leader);
         }
@@ -152,8 +159,11 @@ impl Node {
         }
     }
 
-    /// Sends the pending probes at once; the heartbeats that accompany them wait for the disk. Also
-    /// switches from heartbeats to probes once the cluster's size and version allow it.
+    /// Sends the pending liveness probes without waiting for the disk. Some probes are accompanied
+    /// by the heartbeats of broadcast and causal mode, which do wait for the disk.
+    ///
+    /// Also switches failure detection from heartbeats to probes, once the cluster is large enough
+    /// and its version supports probes.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
         let has_heartbeats = self.membership.deadline().is_some();
         if has_heartbeats
@@ -165,8 +175,8 @@ impl Node {
         let Some(PeerProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
-            // Check the peer's version: if the finalization of an upgrade was never committed, a
-            // peer that does not understand probes may have connected again.
+            // Probe only peers whose version understands probes. An older peer may have connected
+            // again if the cluster's upgrade was begun, but its finalization was never committed.
             if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
                 let probe = Probe { state: self.broadcast.state_of(to), ..probe };
                 effects.send_early(Recipients::One(to), Message::Probe(probe));

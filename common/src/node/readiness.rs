@@ -87,9 +87,11 @@ impl Node {
         }
     }
 
-    /// Checks whether raft mode is ready; both variants carry the reason. If no key can be in raft
-    /// mode, the node is ready even without a leader, because only changes of members and modes
-    /// then need a majority.
+    /// Checks whether raft mode is ready to serve; `Ok` and `Err` both carry a reason for the
+    /// operator.
+    ///
+    /// If no prefix is in raft mode, the node is ready even without a leader. Only changes of
+    /// members and modes then need a majority.
     pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
         let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
             && raft_mode.knows_modes()

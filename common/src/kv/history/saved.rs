@@ -22,7 +22,8 @@ pub struct Kept {
     previous: u64,
 }
 
-/// Compares only what a snapshot contains, and ignores compacted changes that are not swept yet.
+/// Two histories are equal if their snapshots would be. Changes that are compacted, but still in
+/// memory, are ignored.
 impl PartialEq for History {
     fn eq(&self, other: &Self) -> bool {
         self.head() == other.head() && self.saved().eq(other.saved())
@@ -40,7 +41,8 @@ impl History {
         })
     }
 
-    /// The changes from the floor on, with only the fields that a snapshot contains.
+    /// Returns the changes from the compaction revision on, for comparing histories. As in a
+    /// snapshot, the changes at the compaction revision itself lack their old values.
     fn saved(&self) -> impl Iterator<Item = Event> {
         self.since(self.floor).cloned().map(|mut event| {
             event.before.take_if(|_| event.revision == self.floor);
@@ -48,13 +50,15 @@ impl History {
         })
     }
 
-    /// Returns what a snapshot stores besides the changes: the compaction revision and the digest.
+    /// Returns the compaction revision and the history's hash, which a snapshot stores in its
+    /// header.
     pub fn head(&self) -> (u64, u64) {
         (self.floor, self.digest)
     }
 
-    /// Restores the history of a snapshot. The new value of each change is the old one of the key's
-    /// next change, or the current one in the store.
+    /// Rebuilds the history from the changes in a snapshot, which stores only their old values. A
+    /// change's new value is taken from the old value of the key's next change, or from `store` if
+    /// the key has no later change.
     pub fn restore((floor, digest): (u64, u64), kept: Vec<Kept>, store: &Store) -> Self {
         let mut next: BTreeMap<Key, Option<Item>> = BTreeMap::new();
         let mut history = Self { floor, digest, ..Self::default() };

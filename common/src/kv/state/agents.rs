@@ -55,9 +55,11 @@ impl State {
         outcome
     }
 
-    /// Extends the leases of agents' services in a state that was just restored, and returns their
-    /// number. Nobody can renew these leases until the agent has a new token. Leases with lock
-    /// claims are not extended, because other clients need those locks.
+    /// After a restore, extends the leases of the services that were registered through agents, and
+    /// returns how many it extended. Without this the leases would expire, because nobody can renew
+    /// them until their agent has enrolled with a new token.
+    ///
+    /// Leases that hold or wait for locks are not extended, because other clients need those locks.
     #[doc(hidden)]
     pub fn hold_services_of_agents(&mut self) -> usize {
         let hold_ms = millis(SERVICE_HOLD);
@@ -68,8 +70,9 @@ impl State {
         };
         let leases = self.leases.iter().filter(|(_, lease)| is_held(lease));
         let leases = leases.filter_map(|(id, lease)| Some((id, agent_of(lease.owner.as_ref()?)?)));
-        // A backup of an earlier release lists no agents, so hold the leases of all agents then. If
-        // the backup does list agents, one that it omits was revoked.
+        // Skip the leases of agents that the backup does not list, because those agents were
+        // revoked. A backup from an earlier release lists no agents at all; in that case, skip
+        // none.
         let names_none = self.agents.awaited_count() == 0;
         let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;
@@ -82,8 +85,8 @@ impl State {
         count
     }
 
-    /// Stops awaiting the agent `name`, and cuts its extended leases back to one TTL, within which
-    /// its services must renew them.
+    /// Ends the grace period that the agent `name` got after a restore. The leases that were
+    /// extended for its services are cut back to one TTL, so the services must renew them again.
     fn release_services(&mut self, name: &NodeName) {
         for id in Arc::make_mut(&mut self.agents).stop_awaiting(name) {
             if self

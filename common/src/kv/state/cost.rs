@@ -17,16 +17,18 @@ use crate::ops::view::{Action, KeyAccess, Keys};
 use crate::sizes::RAFT_VALUE_BYTES_MAX;
 use crate::term::Stamp;
 
-/// The cost of changing or removing a key, in looks at a key.
+/// The estimated time to change or remove a key, as a multiple of the time to examine one key.
 const WRITE_COST: u64 = 20;
 
-/// The cost of finding a key's value at a past revision, in looks at a key.
+/// The estimated time to find a key's value at a past revision, as a multiple of the time to
+/// examine one key.
 const PAST_READ_COST: u64 = 60;
 
-/// The cost per key of sorting, in looks at a key.
+/// The estimated sorting time for each key of a scan, as a multiple of the time to examine one key.
 const SORT_COST: u64 = 8;
 
-/// The number of bytes that can be copied, compared or hashed in the time of one look at a key.
+/// The number of bytes that can be copied, compared or hashed in the time that it takes to examine
+/// one key (about 50 ns).
 const BYTES_PER_LOOK: u64 = 256;
 
 impl State {
@@ -74,7 +76,8 @@ impl State {
         let Ok(mut bounds) = bounds_of(&scan.span) else {
             return scan.revision.map_or(0, |_| PAST_READ_COST);
         };
-        // A count also visits the binary keys, to report how many of them it omits.
+        // Include keys that are not text in the cost of a count. The count visits them too, in
+        // order to report how many it has left out.
         bounds.is_text_only &= !scan.count_only;
         let KeyMapSubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
@@ -125,8 +128,8 @@ impl State {
         2 * WRITE_COST + lease.keys.len() as u64 * (WRITE_COST + mean_bytes / BYTES_PER_LOOK)
     }
 
-    /// Estimates the cost of a compaction, which looks at each change of the new compaction
-    /// revision.
+    /// Estimates the cost of compacting history, as the number of changes made at the revision to
+    /// compact to. A compaction examines each of those changes.
     fn cost_of_compaction(&self, compact: Compact) -> u64 {
         let floor = match compact {
             Compact::To(floor) => floor,

@@ -10,7 +10,7 @@ use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::locks::LeaseGrant;
 use crate::ops::watching::EventKind;
 
-/// If a lease id is taken, this is added to get the next candidate.
+/// The increment by which the search for an unused lease id advances when a candidate is taken.
 pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl State {
@@ -49,9 +49,12 @@ impl State {
         if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
     }
 
-    /// Chooses an unused lease id: the entry's `index`, unless a client has chosen that id itself.
-    /// Further candidates are [`NAME_STEP`] apart. The step is odd, so that it reaches all numbers,
-    /// and large, so that it rarely takes the id of a later entry.
+    /// Chooses an id for a new lease. It is the log entry's `index`, unless a client has already
+    /// picked that number as a lease id. In that case, [`NAME_STEP`] is added until the id is
+    /// unused.
+    ///
+    /// The step is odd, so the search can reach every number. It is large, so the result rarely
+    /// collides with the index of a later entry.
     fn unused_lease_id(&self, index: u64) -> LeaseId {
         let mut name = LeaseId(index);
         while self.leases.get(name).is_some() {
@@ -65,14 +68,16 @@ impl State {
         self.leases.get(lease).map(|_| lease).ok_or(Refused::NoLease)
     }
 
-    /// Returns the lease if it is unlogged and the user of `origin` may renew it.
+    /// Returns the lease if the user of `origin` may renew it without a log entry. This requires an
+    /// *unlogged* lease, and that a user who is limited by access rules owns it.
     pub(crate) fn renewable(&self, origin: &Origin, lease: LeaseId) -> Option<&Lease> {
         let may_renew = !origin.is_limited || self.owns(origin.actor.as_ref(), Some(lease));
         self.leases.unlogged(lease).filter(|_| may_renew)
     }
 
-    /// Renews a lease. A plain renewal turns an unlogged lease into a logged one, as it also does
-    /// on a member of an earlier version that has restored the lease from a backup.
+    /// Renews a lease. With `becomes_unlogged`, its later renewals need no log entries. Otherwise
+    /// it becomes an ordinary lease, whose renewals are logged. A member of an earlier version does
+    /// the same to a lease that it has restored from a backup.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,
@@ -100,8 +105,9 @@ impl State {
         Ok(Outcome::Revoked { deleted, revision: self.revision })
     }
 
-    /// Ends all leases that have expired by the log's clock. Only applying a log entry does this
-    /// (property T2). They end together, so no lock passes from one of them to another (T5).
+    /// Ends all leases that have expired by the clock in Raft's log entries. Leases expire only
+    /// while a log entry is applied (property T2). All expired leases end before any lock is passed
+    /// on, so no lock is granted to an expired lease (T5).
     pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<GrantEvent>) {
         let mut all = Vec::new();
         while let Some(id) = self.leases.first_due(self.log_ms) {
@@ -119,8 +125,9 @@ impl State {
         Outcome::Ticked
     }
 
-    /// Expires the unlogged leases that the leader has named. A lease is skipped if a log entry has
-    /// renewed or replaced it since the leader's decision.
+    /// Expires `leases`, which are renewed without log entries, and which the leader has found to
+    /// be overdue. Each comes with the index of its last logged grant or renewal. A lease is
+    /// skipped if that index has changed, because a later entry has then renewed or replaced it.
     pub(super) fn expire_unlogged(
         &mut self,
         leases: &[(LeaseId, u64)],

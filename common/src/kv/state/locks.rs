@@ -69,7 +69,8 @@ impl State {
         }
     }
 
-    /// Removes the claims of the `ended` leases, and only then passes their locks on.
+    /// Removes the lock claims of the `ended` leases, and grants the locks to waiting clients. All
+    /// claims are removed first, so that no lock is granted to a lease that has ended.
     pub(super) fn end_claims(&mut self, ended: &[(LeaseId, Lease)], turns: &mut Vec<GrantEvent>) {
         let claims = ended.iter().flat_map(|(_, lease)| lease.locks.iter());
         for (name, token) in claims.clone() {

@@ -37,8 +37,9 @@ impl State {
         Ok(Outcome::ModeAwaited { change: step.index })
     }
 
-    /// Checks whether `prefix` may change to `rule`. No existing key may change its mode. This
-    /// checks only the keys in raft mode; each member must report its own keys in the other modes.
+    /// Checks whether the consistency mode of `prefix` may be set to `rule`. That is allowed only
+    /// if no existing key changes its mode. This method checks only the keys in raft mode; each
+    /// member checks its own keys in the other modes.
     ///
     /// # Errors
     ///
@@ -53,8 +54,8 @@ impl State {
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
-    /// Whether any key would be governed by a mode rule for `prefix`: the key has that prefix, and
-    /// matches none of the longer prefixes in the mode table.
+    /// Whether setting a consistency mode for `prefix` would apply to any existing key in raft
+    /// mode. Keys under a longer prefix that has its own row in the mode table don't count.
     fn has_keys_of_row(&self, prefix: &str) -> bool {
         let count = |prefix: &str| self.count(&Span::bytes(prefix.as_bytes(), None, None), None);
         let is_longer = |row: &&String| row.starts_with(prefix) && *row != prefix;

@@ -42,7 +42,8 @@ pub enum Part {
     Once(OnceId, once::Done),
     /// A client's session, or one of its writes.
     Session(session::Row),
-    /// The last change of modes that needed the members' consent.
+    /// The last change of a prefix's consistency mode for which every member had to confirm that it
+    /// has no keys with the prefix.
     ModeChange(ModeChange),
     Invitation(Invitation),
     Access(AccessRule),
@@ -67,7 +68,8 @@ pub struct Assembly {
     changes: Vec<Kept>,
     /// The last key that was added, to check that keys are in order.
     last: Option<Key>,
-    /// `false` once an item has conflicted with earlier ones, as a duplicate does.
+    /// Whether the snapshot is consistent so far. It becomes `false` when an item conflicts with
+    /// earlier ones, for example as a duplicate.
     is_sound: bool,
 }
 
@@ -178,8 +180,9 @@ impl Assembly {
         lease.is_none_or(|lease| self.state.leases.attach(lease, key))
     }
 
-    /// Builds a state from `store`, `history`, and the items that were added, which must be only
-    /// the other tables. Returns `None` if they are inconsistent, as when a key's lease is missing.
+    /// Builds a state from `store`, `history`, and the table rows (leases, locks and so on) that
+    /// were passed to [`Self::add`]. No keys or history may have been passed there. Returns `None`
+    /// if the parts are inconsistent, as when a key's lease is missing.
     pub(crate) fn around(self, store: Store, history: History) -> Option<State> {
         let mut state = self.finish(&State::new(Mode::Raft).head())?;
         for (key, item) in store.iter() {

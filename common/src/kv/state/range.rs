@@ -83,7 +83,9 @@ impl State {
         Box::new(merge(existing, deleted.map(|(key, _)| key), false).map(|(key, _)| key))
     }
 
-    /// Whether `span` omits binary keys that lie within its bounds, now or at any kept revision.
+    /// Whether a scan of `span` may leave out keys because they are not text. That is so if `span`
+    /// selects only text keys, and a binary key lies within its bounds, now or at any revision in
+    /// history.
     pub(super) fn may_omit(&self, span: &Span) -> bool {
         let Some(texts) = bounds_of(span).ok().filter(|bounds| bounds.is_text_only) else {
             return false;

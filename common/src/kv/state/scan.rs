@@ -50,8 +50,8 @@ fn without_paging(scan: &Scan) -> Scan {
     whole
 }
 
-/// The remaining limits on a request's work and answer size. They decide outcomes, so they are the
-/// same on all nodes.
+/// How much more work a request may do, and how much more it may add to its answer. Exceeding a
+/// limit changes the request's outcome, so the limits must be the same on all nodes.
 #[derive(Debug)]
 pub(super) struct RequestWorkBudget {
     /// The bytes left for items in the JSON answer.
@@ -60,7 +60,8 @@ pub(super) struct RequestWorkBudget {
     pub(super) looks: Option<u64>,
     /// How many more keys the request may delete through ranges.
     pub(super) deletions: usize,
-    /// Whether a scan may count its whole range.
+    /// Whether a scan may also compute the total number of keys in its range, beyond those on its
+    /// page.
     pub(super) counts: bool,
 }
 
@@ -175,8 +176,8 @@ impl State {
         }
     }
 
-    /// Returns the rows of `scan` that the user may see. A scan that is sorted by key starts at
-    /// `scan.after`.
+    /// Returns the rows of `scan` that the access rules let its user see. If the scan is sorted by
+    /// key, this starts at `scan.after`, the last key of the previous page.
     fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = KeyRow<'a>> {
         let is_by_key = scan.sort == Sort::Key;
         let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_bytes);
@@ -186,8 +187,9 @@ impl State {
             .filter(|(key, _)| scan.visible.shows(key.as_str()))
     }
 
-    /// How many examined keys a scan with `after` is charged in a transaction's budget. This is not
-    /// the real work, but it decides outcomes, so it must be the same in all versions.
+    /// Returns how many keys to deduct from a transaction's work budget for a scan that continues
+    /// from a previous page. The number need not match the real work. It decides whether the
+    /// transaction is refused, so all versions must compute it alike.
     fn looks_of_rest(&self, scan: &Scan) -> u64 {
         if scan.count_only {
             return 0;
@@ -201,8 +203,9 @@ impl State {
         looks
     }
 
-    /// Returns the row of `scan.after`, the last of the previous page, if the scan is not sorted by
-    /// key. Its item is then needed to find the position in the order.
+    /// Returns the last key of the previous page (`scan.after`) with its item. A scan that is
+    /// sorted by value, version or revision needs that item to find where to continue. Returns
+    /// `None` for a first page, or if the scan is sorted by key.
     fn last_returned<'a>(&'a self, scan: &'a Scan) -> Result<Option<KeyRow<'a>>, Refused> {
         let Some(key) = scan.after.as_ref().filter(|_| scan.sort != Sort::Key) else {
             return Ok(None);

@@ -51,7 +51,8 @@ enum TransactionPathItem<'a> {
 /// The state of a transaction during its execution.
 pub(super) struct RunningTransaction<'a> {
     path: Vec<TransactionPathItem<'a>>,
-    /// The position of the current step in `path`.
+    /// The index of the executing step in `path`, the list of steps that the conditions have
+    /// chosen.
     at: usize,
     author: &'a Author,
     budget: RequestWorkBudget,
@@ -142,14 +143,15 @@ impl State {
                 self.check_put(put)?;
             }
         }
-        // A step that fails has written nothing, so a rollback is needed only if a step can fail
-        // after an earlier one has written.
+        // Decide whether to prepare for a rollback. A failing step writes nothing itself, so a
+        // rollback is needed only if a step can fail after an earlier step has written.
         let may_undo = steps_of(&run.path).skip_while(|step| !step.writes()).skip(1).any(may_fail);
         Ok((succeeded, self.execute_path(run, may_undo, |_, outcome| Ok(outcome))?))
     }
 
-    /// Evaluates the conditions, and stores the steps to execute in `run.path`. Returns whether the
-    /// top-level conditions hold; if `may_succeed` is false, they count as failed.
+    /// Evaluates the conditions of `transaction`, and stores the steps of the chosen branches in
+    /// `run.path`. Returns whether the top-level conditions hold. If `may_succeed` is false, they
+    /// are treated as failed without being evaluated.
     pub(super) fn plan<'a>(
         &self,
         transaction: &'a Transaction,
@@ -219,8 +221,9 @@ impl State {
         Ok(())
     }
 
-    /// Executes all steps of the path, or none if one fails. `finish` converts each step's outcome,
-    /// and may refuse it. `may_undo` must be true if a step can fail after a write.
+    /// Atomically executes the steps that a transaction's conditions have chosen (`run.path`).
+    /// `finish` converts each step's outcome, and may fail the transaction. `may_undo` prepares a
+    /// rollback, and must be true if a step can fail after an earlier write.
     pub(super) fn execute_path<T>(
         &mut self,
         mut run: RunningTransaction<'_>,
@@ -317,8 +320,8 @@ impl State {
         wants_previous.then(|| self.read_for_step(&Scan::new(span()), run)).transpose()
     }
 
-    /// Performs a read for the current step, before that step writes. A page that is cut gets a
-    /// revision at which the rest can be read.
+    /// Reads `scan` for a transaction's current step, before that step writes. If the result is
+    /// truncated to fit into the answer, it names a revision at which the client can read the rest.
     fn read_for_step(
         &self,
         scan: &Scan,
@@ -345,8 +348,9 @@ fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a
     })
 }
 
-/// Whether a step can still be refused after the initial validation of all puts. A put with a lease
-/// can, because an earlier step may end a lease that was created for a single key.
+/// Whether a transaction's step can fail during execution, although all puts were validated
+/// beforehand. For example, a put's lease may be gone by then: a lease for a single key's TTL ends
+/// when an earlier step replaces or deletes that key.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()

@@ -101,9 +101,9 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // The first and the last rule need a confirmation. Rules for agents' roles are not checked
-        // here, because earlier releases know no roles, and their log entries must keep their
-        // outcomes. Instead, the node that accepts a rule for a role checks the confirmation.
+        // Adding the first access rule, or removing the last, needs a confirmation. For rules about
+        // agents' roles, the node that accepts the request checks this instead. Earlier releases
+        // know no roles, so checking it here would change the outcomes of their log entries.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
         match (is_first, is_last) {

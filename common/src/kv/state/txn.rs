@@ -40,7 +40,8 @@ impl State {
         let succeeded = self.plan(&general, true, &mut run)?;
         let mut steps = general.branch(succeeded).iter();
         let mut bytes_left = step.outcome_max;
-        // Always allow for a rollback: even the last step is undone if its result is too large.
+        // Pass `true` to always prepare a rollback: even the last step can fail after it has
+        // written, if its result is too large for the answer.
         let results = self.execute_path(run, true, |state, outcome| {
             let result = state
                 .to_simple_outcome(steps.next().expect("each outcome has its step"), outcome)?;

@@ -44,9 +44,9 @@ impl State {
         for PlainPut { key, lease, .. } in &many.puts {
             self.check_raft(key.as_str())?;
             let lease = lease.map(|id| self.leases.get(id).ok_or(Refused::NoLease)).transpose()?;
-            // A lease that was created for a single key ends if an earlier put of this batch
-            // replaces that key. A later put with that lease then fails, and the batch must be
-            // undone.
+            // Prepare a rollback if a put uses a lease that was created for a single key's TTL. An
+            // earlier put of this batch may replace that key, which ends the lease. The later put
+            // then fails, and the whole batch must be undone.
             may_undo |= lease.is_some_and(|lease| lease.is_own);
         }
         let before = may_undo.then(|| Box::new(self.clone()));

@@ -8,8 +8,8 @@ use crate::ops::span::Span;
 /// Looking up one change by its key takes as long as scanning this many changes.
 const SEARCH_COST: usize = 16;
 
-/// The most changes that are looked up by key for one watch. The lookups happen in one step, which
-/// delays other work.
+/// The most changes that a lagging watch looks up by key, instead of scanning history. The lookups
+/// all run at once, so more of them would delay the node's other work.
 const SEARCHED_MAX: usize = 4_096;
 
 /// The position of a change in history, at which a watch continues.
@@ -21,11 +21,12 @@ pub(super) struct HistoryPosition {
     passed: usize,
 }
 
-/// The changes in history that a lagging watch has to look at. The default plan scans all of them.
+/// Selects the changes in history that a lagging watch must examine to catch up. The default value
+/// selects all changes.
 #[derive(Debug, Default)]
 pub(super) struct WatchCatchUpPlan {
-    /// The positions of the watch's changes before the revision `end`, in order. From `end` on,
-    /// history is scanned.
+    /// Where history has changes to the watched keys, in order. The list covers only revisions
+    /// before `end`; from `end` on, the watch examines every change.
     stops: Vec<HistoryPosition>,
     end: u64,
 }
@@ -37,8 +38,9 @@ impl HistoryPosition {
 }
 
 impl WatchCatchUpPlan {
-    /// Looks up the changes in `span` from the revision `from` on, or returns the default plan if
-    /// there are too many. Also returns the cost of the search, as a number of scanned changes.
+    /// Plans how a lagging watch catches up: looks up the changes to the keys in `span`, from the
+    /// revision `from` on. If there are too many, returns the default plan, which scans all of
+    /// history. Also returns the cost of the lookups, as an equivalent number of scanned changes.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);
         let keys = state.changed_after(span, from - 1);
@@ -55,7 +57,8 @@ impl WatchCatchUpPlan {
         (Self { stops, end: state.revision + 1 }, cost)
     }
 
-    /// Returns the planned changes from the position `from` on, each with its position.
+    /// Iterates over the changes in `history` that a lagging watch must examine, from the position
+    /// `from` on. Each change comes with its position.
     pub(super) fn follow<'a>(
         &'a self,
         history: &'a History,

@@ -12,12 +12,12 @@ use crate::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 
-/// The most changes that a live watch is sent in one step. With more, it stops being live, and
-/// catches up as its client reads.
+/// The most changes that an up-to-date watch is sent at once. If more arrive, the watch falls
+/// behind, and catches up at the pace at which its client reads.
 pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 
-/// The most bytes that a live watch is sent in one step. With more, it stops being live, and
-/// catches up as its client reads.
+/// The most bytes that an up-to-date watch is sent at once. If more arrive, the watch falls behind,
+/// and catches up at the pace at which its client reads.
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The options that decide which lines a watch gets.
@@ -43,24 +43,26 @@ pub(super) struct WatchGroups {
     lengths: BTreeMap<usize, usize>,
 }
 
-/// Identifies the watches that get the same lines: their key or prefix, whether it is a prefix, and
-/// their options.
+/// Identifies a group of watches that get identical events. The fields are the watched key or
+/// prefix, `true` for a prefix, and the watches' options.
 type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 
-/// Where a revision starts among the changes that are passed to a [`WatchFanOut`].
+/// The position of a revision's first change in the sequence of changes that a [`WatchFanOut`]
+/// distributes to watches.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FanOutRevisionStart {
     pub(super) revision: u64,
-    /// The number of changes that the fan-out received before this revision.
+    /// How many changes the [`WatchFanOut`] had received before the first change of `revision`.
     pub(super) passed: usize,
 }
 
-/// Sends changes to live watches, revision by revision. It stops sending to watches that would get
-/// too many at once, and [`Self::end`] returns those.
+/// Distributes a sequence of changes to the up-to-date watches, one revision at a time. A watch
+/// that would get too many changes at once gets no more, and [`Self::end`] reports it as lagging.
 pub(super) struct WatchFanOut<'a, T> {
     groups: &'a WatchGroups,
     send: T,
-    /// Where the current revision starts. `taken` counts all changes that were received so far.
+    /// The revision whose changes are being collected, and how many changes preceded it. `taken` is
+    /// the number of all changes received so far.
     begun: FanOutRevisionStart,
     taken: usize,
     /// The groups of watches that get changes of the current revision.
@@ -68,15 +70,16 @@ pub(super) struct WatchFanOut<'a, T> {
     batches: BTreeMap<WatchGroupKey<'a>, WatchGroupBatch<'a>>,
 }
 
-/// What one fan-out sends to a group of watches with the same lines.
+/// The output that one [`WatchFanOut`] produces for a group of watches that get identical events.
 struct WatchGroupBatch<'a> {
     requests: &'a BTreeSet<RequestId>,
-    /// The group's changes in the current revision, which have not been sent yet.
+    /// The unsent events for this group of watches, all from the revision that is being collected.
     piece: Piece,
-    /// The number of changes that were sent for earlier revisions; `bytes` is their size.
+    /// How many events this group of watches was sent for earlier revisions; `bytes` is their size.
     events: usize,
     bytes: usize,
-    /// Set once the group has reached a limit: the first revision that it was not sent.
+    /// The first revision that this group of watches was not sent, because the group had reached
+    /// its limit on events or bytes. `None` while it is within the limits.
     waits_from: Option<FanOutRevisionStart>,
 }
 
@@ -88,8 +91,8 @@ impl WatchFilter {
             && self.span.as_ref().map_or(!key.is_binary(), |span| span.has(key))
     }
 
-    /// Adds a change to the line that is being built in `piece`. Returns `false` if it does not
-    /// fit.
+    /// Appends `change` as an event to `piece`, the next message for the watches with this filter.
+    /// Returns `false` if the message has no space for it.
     pub(super) fn add_to(
         &self,
         piece: &mut Piece,
@@ -153,8 +156,8 @@ impl WatchGroups {
         groups.flatten().flat_map(|(_, requests)| requests).copied()
     }
 
-    /// Returns the groups that watch `key`, each with its key or prefix, and whether that is a
-    /// prefix.
+    /// Returns the groups of watches that cover `key`. Each item has the watched key or prefix,
+    /// `true` if it is a prefix, and the group.
     fn of<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a str, bool, &'a WatchGroup)> {
         let one = self.of_keys.get_key_value(key).map(|(key, group)| (key.as_str(), false, group));
         let text = key.as_str();
@@ -253,8 +256,8 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         }
     }
 
-    /// Sends the last revision. Returns the watches that reached a limit, each with the first
-    /// revision that it was not sent.
+    /// Sends the changes of the final revision, which are still buffered. Returns the watches that
+    /// were cut off for getting too much at once, each with the first revision that it missed.
     pub(super) fn end(mut self) -> Vec<(RequestId, FanOutRevisionStart)> {
         self.end_revision();
         let waiting = self

@@ -13,14 +13,16 @@ use crate::ops::watching::Piece;
 use crate::protocol::Change;
 use crate::protocol::{Answer, RequestId};
 
-/// The most changes that one time slice examines for the watches of a connection, so that other
-/// work is not delayed.
+/// The most changes that the lagging watches of one connection examine before the node turns to
+/// other work.
 pub(super) const CATCH_UP_EVENTS: usize = 4_096;
 
-/// The size of the output at which a time slice for the watches of a connection ends.
+/// The output, in bytes, after which the node stops serving the lagging watches of one connection,
+/// and turns to other work.
 pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
-/// The work done so far in one time slice of catching up, for the watches of one connection.
+/// The work done for one connection's lagging watches in the current time slice. When it reaches a
+/// limit, the node turns to other work.
 #[derive(Debug, Default)]
 struct WatchCatchUpSlice {
     looked_at: usize,
@@ -76,9 +78,12 @@ impl Watches {
         self.catch_up_from(connection, |_| (history, None), send)
     }
 
-    /// Like [`Self::catch_up`], but `source` supplies the history that has a given revision. That
-    /// history may end before the latest revision. If `source` also returns its state, changes can
-    /// be looked up by key.
+    /// Sends the next changes to the lagging watches of `connection`, as [`Self::catch_up`] does,
+    /// but reads them from several histories.
+    ///
+    /// `source` maps a revision to a history that contains it, and that may end before the latest
+    /// revision. If `source` also returns that history's state, changes can be looked up by key
+    /// instead of scanned.
     pub(crate) fn catch_up_from<'a>(
         &mut self,
         connection: u64,
@@ -116,8 +121,8 @@ impl Watches {
 }
 
 impl OpenWatch {
-    /// Creates the watch's catch-up plan, unless it has one. Returns the cost, as a number of
-    /// scanned changes.
+    /// Determines which changes in history this lagging watch must examine, unless that is already
+    /// known. Returns the cost of doing so, as an equivalent number of scanned changes.
     fn plan(&mut self, state: &State, next: HistoryPosition) -> usize {
         if self.plan.is_some() {
             return 0;
@@ -128,8 +133,8 @@ impl OpenWatch {
         cost
     }
 
-    /// Sends changes from the position `from` on, while the time slice lasts. Returns where to
-    /// continue, or `None` at the end of `history`.
+    /// Sends this lagging watch its changes from the position `from` on, until the work limit in
+    /// `slice` is reached. Returns where to continue, or `None` at the end of `history`.
     fn send(
         &self,
         history: &History,

@@ -21,14 +21,16 @@ use crate::protocol::{Answer, RequestId};
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX, NOTED_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-// A line must hold the changes of one time slice, including the one that exceeds the limit.
+// A lagging watch is sent up to `CATCH_UP_BYTES` at a time, plus the change that crosses that
+// limit. All of this must fit into one message.
 const _: () =
     assert!(CATCH_UP_BYTES + VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 1_024 < CONTENTS_BYTES_MAX);
 
 /// The approximate memory for a queued key, not counting its text.
 const NOTE_BYTES: usize = 32;
 
-/// Gives watches access to the current keys of a mode without history.
+/// Lets watches read the current keys of causal or broadcast mode. These modes keep no history, so
+/// a lagging watch is sent current values instead of the changes that it missed.
 pub trait Holder {
     const MODE: Mode;
 
@@ -51,8 +53,8 @@ pub trait Holder {
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a>;
 }
 
-/// The most lines that a watch is sent before its client reads: the limit on unread lines, plus one
-/// more step's worth.
+/// The most messages that a watch can have unread by its client. Sending stops at `LIVE_EVENTS_MAX`
+/// unread messages, but the batch that reaches this limit may add as many again.
 pub const UNREAD_LINES_MAX: usize = 2 * LIVE_EVENTS_MAX;
 
 /// How much a watch was sent since its client last read its lines.
@@ -73,7 +75,8 @@ impl UnreadWatchOutput {
         self.lines >= LIVE_EVENTS_MAX / 4 || self.bytes >= LIVE_BYTES_MAX
     }
 
-    /// Whether the watch must be sent nothing more until its client has read.
+    /// Whether the watch has so much unread output that sending must pause until its client has
+    /// read it.
     pub(super) fn is_at_limit(&self) -> bool {
         self.lines >= LIVE_EVENTS_MAX || self.bytes >= 3 * LIVE_BYTES_MAX
     }
@@ -82,19 +85,23 @@ impl UnreadWatchOutput {
 /// The keys that a lagging watch has yet to be sent.
 #[derive(Debug, Clone)]
 enum WatchBacklog {
-    /// All existing keys after the given key, and then the queued keys from the given position on.
+    /// The watch is still being sent the existing keys, and continues after the given key. It then
+    /// gets the changed keys, from the given position in the [`UnsentWatchKeyQueue`] on.
     State(Option<Key>, u64),
-    /// The queued keys from the given position on.
+    /// The watch has yet to be sent the changed keys from this position in the
+    /// [`UnsentWatchKeyQueue`] on.
     Noted(u64),
 }
 
-/// The keys of one mode that changed while some watch could not be sent them, in order of change.
+/// The keys of causal or broadcast mode that changed while some watch was lagging, in order of
+/// change. Lagging watches are later sent the current values of these keys.
 ///
-/// Invariant: the queue is empty if no watch has a backlog.
+/// Invariant: the queue is empty if no watch is lagging.
 #[derive(Debug, Default)]
 pub(super) struct UnsentWatchKeyQueue {
     keys: VecDeque<Key>,
-    /// The position of the first of `keys`, counted over all keys that were ever queued.
+    /// The queue position of the front of `keys`. Positions count every key that was ever queued,
+    /// so they stay valid when old keys are dropped.
     first: u64,
     bytes: usize,
     backlogs: BTreeMap<RequestId, WatchBacklog>,
@@ -128,7 +135,7 @@ impl UnsentWatchKeyQueue {
         self.clear_if_unneeded();
     }
 
-    /// Empties the queue if no watch has a backlog.
+    /// Empties the queue of changed keys if no lagging watch needs it.
     pub(super) fn clear_if_unneeded(&mut self) {
         if self.backlogs.is_empty() {
             self.first = self.end();
@@ -145,8 +152,8 @@ impl UnsentWatchKeyQueue {
         self.backlogs.contains_key(&request)
     }
 
-    /// Returns the keys that a watch with this `backlog` must be sent next. Queued keys are not yet
-    /// filtered by `selection`.
+    /// Returns the keys that a lagging watch must be sent next, according to its `backlog`. Keys
+    /// from the queue of changed keys may lie outside `selection`, so the caller must filter them.
     fn keys_for<'a>(
         &'a self,
         backlog: &'a WatchBacklog,
@@ -203,8 +210,9 @@ impl Watches {
         }
     }
 
-    /// Sends the lagging watches of `connection` the current values of the keys that they missed.
-    /// `revision` is the current revision of `holder`.
+    /// Sends the lagging watches of `connection` the current values of the keys whose changes they
+    /// missed. `holder` has the keys of causal or broadcast mode, and `revision` is its current
+    /// revision.
     ///
     /// Returns the watches that can't continue, because the queue of changed keys has overflowed.
     pub fn tell_newest<H: Holder>(
@@ -231,8 +239,9 @@ impl Watches {
         lost
     }
 
-    /// Sends one line of a watch's backlog, and makes the watch live again if nothing remains.
-    /// Returns the number of bytes sent.
+    /// Sends a lagging watch one message with the current values of keys that it has missed. If no
+    /// such keys remain, the watch gets new changes directly again. Returns the number of bytes
+    /// sent.
     fn send_backlog<H: Holder>(
         &mut self,
         request: RequestId,

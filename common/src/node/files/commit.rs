@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::storage::extent::{SnapshotCoverage, WalIndexCoverage};
 use crate::{causal, raft};
 
-/// The records of a commit: borrowed for writing, owned after reading.
+/// The Raft record and the causal record in one frame of the write-ahead log. `R` and `C` are
+/// references when writing, and owned records after reading.
 ///
-/// Once Raft has a term and vote, every commit contains them: a commit without a Raft record
+/// Once Raft has a term and vote, every frame contains them: a frame without a new Raft record
 /// repeats the last ones. So deleting older frames never loses the vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WalCommitRecords<R, C> {

@@ -25,15 +25,16 @@ const FORMAT: u8 = 3;
 const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
-/// The space for each of the two copies in a new file. It suffices for any cluster at version 1,
-/// and for 256 members whose name and address have 100 bytes together.
+/// The space for each of the two copies of the identity record in a new `node` file. It suffices
+/// for any cluster at version 1, and for 256 members with 100 bytes of name and address each.
 const COPY_BYTES: usize = 128 * 1024;
 
-/// The space for each of the two copies, once the record has outgrown [`COPY_BYTES`].
+/// The space for each of the two copies of the identity record in the `node` file, once the record
+/// no longer fits into [`COPY_BYTES`].
 const LARGE_COPY_BYTES: usize = 2 * COPY_BYTES;
 
-/// Returns the maximum size of a record with `members` members: with the longest names and
-/// addresses, and full tables of removed members and invitations.
+/// Returns the maximum size of a node's identity record in a cluster of `members` members. It
+/// assumes the longest names and addresses, and full tables of removed members and invitations.
 const fn bytes_max(members: usize) -> usize {
     HEADER_BYTES
         + (members + 1) * MEMBER_BYTES_MAX
@@ -43,8 +44,8 @@ const fn bytes_max(members: usize) -> usize {
 
 const _: () = assert!(bytes_max(128) <= COPY_BYTES && bytes_max(MEMBERS_MAX) <= LARGE_COPY_BYTES);
 
-/// Returns the space for each copy in a file of `file_bytes`, which is also the offset of the
-/// second copy.
+/// Returns the space for each of the two copies of the identity record, in a `node` file of
+/// `file_bytes` bytes. This is also the offset of the second copy.
 pub(super) fn slot_bytes(file_bytes: usize) -> usize {
     if file_bytes > 2 * COPY_BYTES { LARGE_COPY_BYTES } else { COPY_BYTES }
 }
@@ -67,7 +68,8 @@ pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
     bytes
 }
 
-/// Returns the content of a new file: two slots, each with `copy` padded by zeros.
+/// Returns the content of a new `node` file: the encoded identity record `copy`, twice. Each copy
+/// is padded with zeros to half of the file.
 pub(super) fn file(copy: &[u8]) -> Vec<u8> {
     let slot = slot_bytes(2 * copy.len());
     let mut bytes = vec![0; 2 * slot];
@@ -86,8 +88,8 @@ pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Storage
     }
 }
 
-/// Decodes one copy into the cluster version and the record. A damaged copy is refused, never
-/// repaired.
+/// Decodes one copy of the identity record from the `node` file. Returns the cluster version and
+/// the record. A damaged copy is an error, and is never repaired.
 fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), StorageCorruption> {
     let is_ours = bytes.starts_with(&MAGIC);
     let Some((format, rest)) = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first) else {

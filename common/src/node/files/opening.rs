@@ -80,7 +80,7 @@ impl<D: Disk> Storage<D> {
         Self::open_with(disk, name, segment_bytes, drop)
     }
 
-    /// Returns whether the log has no frame, as is the case before the node's first start.
+    /// Returns whether the write-ahead log is empty, as it is before the node's first start.
     ///
     /// # Errors
     ///

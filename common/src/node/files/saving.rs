@@ -66,7 +66,8 @@ impl<D: Disk> Storage<D> {
     pub(super) fn create_log(&mut self, owner: Owner, identity: &Identity) -> io::Result<()> {
         self.write_record(identity, false)?;
         for file in self.disk.files()? {
-            // Keep this node's own snapshots, which a restore from a backup has written.
+            // Remove leftover log segments, and the snapshots of other nodes. This node's own
+            // snapshots must stay: they were written by a restore from a backup.
             let is_foreign = match Kind::ALL.iter().find(|kind| kind.mark_of(&file).is_some()) {
                 Some(kind) => kind.check_header(&mut self.disk.reader(&file)?, owner).is_err(),
                 None => false,
