@@ -215,7 +215,8 @@ impl Journal {
         assert_eq!(self.bytes, bytes, "`bytes` is the size of all steps");
     }
 
-    /// Checks the journal's invariants that take constant time. Debug builds call this regularly.
+    /// Checks the journal's invariants that take constant time. Debug builds call this after each
+    /// batch of inputs.
     pub(crate) fn check_cheap_invariants(&self) {
         assert_eq!(self.steps.is_empty(), self.bytes == 0, "only an empty journal has no size");
         if let Some(first) = self.steps.front() {

@@ -441,8 +441,8 @@ pub enum Refused {
     Auth(AuthRefusal),
 }
 
-/// Why a command was refused that concerns invitations, cluster secrets, access rules or the
-/// ownership of a lease.
+/// Why a command was refused, if the reason concerns invitations, cluster secrets, access rules or
+/// the ownership of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Distrust {
     NoInvitation,

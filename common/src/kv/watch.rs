@@ -82,8 +82,8 @@ pub struct Watches {
     /// For causal and broadcast mode, which have no history: the changed keys that slow watches
     /// have yet to be sent.
     unsent: BTreeMap<Mode, UnsentWatchKeyQueue>,
-    /// The watches that have much unread output. The node waits to learn that their clients have
-    /// read it, and then resets their count of unread output.
+    /// The watches with so much unread output that the node must learn when their clients have read
+    /// it. The node then resets their count of unread output.
     awaiting_read: BTreeSet<RequestId>,
     /// When each watch's next progress line is due.
     progress: Timers<RequestId>,

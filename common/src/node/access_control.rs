@@ -107,7 +107,8 @@ impl Node {
             call.request.show_only(visible);
             self.check_lease_contents(limited, call.request.unwrapped())?;
             // Request ids and idempotency keys (`once`) are stored to detect retried writes. A user
-            // who may not write must not fill those tables: drop the id, and refuse the key.
+            // who may not write must not fill those tables. So drop the request id, and refuse a
+            // request that has an idempotency key.
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {

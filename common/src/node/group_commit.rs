@@ -50,7 +50,8 @@ impl GroupCommitDelay {
     }
 
     /// Handles the end of a disk sync that lasted `took`. If the sync was slow and several entries
-    /// were in flight, delays the next sync so that it can cover more writes.
+    /// were in flight, delays the next sync so that it can cover more writes. There is no delay
+    /// while `skips` is above zero.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
         let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {

@@ -78,8 +78,8 @@ impl HistoryChangeLocation {
 }
 
 /// Whether history's sparse index should list a change that takes a key from version `before` to
-/// version `after` (`None` if the key is absent). The index lists creations, every eighth version,
-/// and changes in which the version does not rise by exactly one.
+/// version `after` (`None` if the key is absent). This is true for a creation, for every eighth
+/// version, and if the version does not rise by exactly one. It is false for a deletion.
 pub(super) fn is_sampled(before: Option<u64>, after: Option<u64>) -> bool {
     match (before, after) {
         (_, None) => false,

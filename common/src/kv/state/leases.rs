@@ -76,8 +76,8 @@ impl State {
     }
 
     /// Renews a lease. With `becomes_unlogged`, its later renewals need no log entries. Otherwise
-    /// it becomes an ordinary lease, whose renewals are logged. A member of an earlier version does
-    /// the same to a lease that it has restored from a backup.
+    /// it becomes an ordinary lease, whose renewals are logged. A member of an earlier version also
+    /// makes an unlogged lease ordinary when it renews one that it has restored from a backup.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,

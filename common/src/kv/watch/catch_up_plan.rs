@@ -39,8 +39,8 @@ impl HistoryPosition {
 
 impl WatchCatchUpPlan {
     /// Plans how a lagging watch catches up: looks up the changes to the keys in `span`, from the
-    /// revision `from` on. If there are too many, returns the default plan, which scans all of
-    /// history. Also returns the cost of the lookups, as an equivalent number of scanned changes.
+    /// revision `from` on. If there are too many, returns the default plan, which examines every
+    /// change. Also returns the cost of the lookups, as an equivalent number of scanned changes.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);
         let keys = state.changed_after(span, from - 1);
