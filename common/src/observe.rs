@@ -33,7 +33,7 @@ pub enum Event {
     Link { peer: NodeId, name: NodeName, incarnation: Incarnation },
     /// A peer has disconnected.
     Unlink { peer: NodeId, reason: &'static str },
-    /// Broadcast: a client's write took effect on this node.
+    /// In broadcast mode, this node has applied a write from one of its clients.
     Write {
         /// The write's sequence number among this node's writes.
         number: u64,
@@ -42,7 +42,7 @@ pub enum Event {
         version: Version,
         deleted: bool,
     },
-    /// Broadcast: a peer's write arrived.
+    /// In broadcast mode, this node has received a write from the peer `from`.
     Deliver {
         from: NodeId,
         /// The write's sequence number among the writes of `from`.
@@ -53,11 +53,14 @@ pub enum Event {
         /// Whether the write was applied. If not, the key already had a later version.
         won: bool,
     },
-    /// Broadcast: a gap in a peer's sequence numbers shows that some of its writes were lost.
+    /// In broadcast mode, a gap in the sequence numbers of the peer `from` shows that some of its
+    /// writes were lost.
     Miss { from: NodeId, writes: u64 },
-    /// Broadcast: this node requests the next chunk of `donor`'s state.
+    /// In broadcast mode, this node is copying the keys of the peer `donor`, and requests the next
+    /// chunk.
     RequestSync { donor: NodeId, session: u64, chunk: u64 },
-    /// Broadcast: this node sent a chunk of its state to a peer that syncs from it.
+    /// In broadcast mode, this node has sent a chunk of its keys to the peer `to`, which is copying
+    /// them.
     ServeSync {
         to: NodeId,
         session: u64,
@@ -66,7 +69,8 @@ pub enum Event {
         entries: usize,
         done: bool,
     },
-    /// Broadcast: this node has merged a chunk of `donor`'s state into its own.
+    /// In broadcast mode, this node has merged a chunk of keys from the peer `donor` into its own
+    /// keys.
     MergeChunk {
         donor: NodeId,
         session: u64,
@@ -76,22 +80,22 @@ pub enum Event {
         won: usize,
         done: bool,
     },
-    /// Broadcast: the peer that this node syncs from lacks writes that were sent before this node
-    /// connected. So the sync is requested again.
+    /// In broadcast mode, this node has to request a peer's keys again. The peer's copy lacked
+    /// writes that were broadcast before this node connected, so this node would have missed them.
     DonorBehind {
-        /// The peer whose state would have left a gap.
+        /// The peer whose copy of the keys lacked some writes.
         donor: NodeId,
     },
-    /// Broadcast: the node starts to serve clients.
+    /// In broadcast mode, the node has become ready to serve clients.
     BecomeReady {
         how: Readiness,
         /// The number of keys that the node holds.
         keys: u64,
     },
-    /// Broadcast: a repair has ended. It merged the states of some connected peers into this node's
-    /// state.
+    /// In broadcast mode, a repair has ended: this node has merged the keys of some connected peers
+    /// into its own.
     Repair {
-        /// The number of keys that changed.
+        /// The number of this node's keys that the repair has changed.
         changed: u64,
     },
     /// This node has learned of a new member, or of a change to a member, such as its address.
@@ -148,22 +152,23 @@ pub enum Event {
         entries: usize,
         /// The leader's commit index.
         commit: u64,
-        /// The number of the leader's latest read round, in which a majority confirms its
-        /// leadership.
+        /// The number of the leader's latest heartbeat round. The leader serves reads once a
+        /// majority has acknowledged a round that began after they arrived.
         round: u64,
         outcome: Match,
     },
     /// Raft: a leader sent entries that contradict committed ones. The log was not changed.
     Contradiction {
         from: NodeId,
-        /// The index of the entry that precedes all entries in the leader's message.
+        /// The index of the log entry that directly precedes the entries which the leader sent.
         index: u64,
     },
     /// Raft: a follower has reported how much of the log it has.
     HandleAppended {
         from: NodeId,
         term: u64,
-        /// The number of the read-confirmation round that the follower acknowledges.
+        /// The number of the heartbeat round that the follower acknowledges. The leader needs these
+        /// acknowledgements to confirm its leadership before it serves reads.
         round: u64,
         /// Whether the follower accepted the entries. A rejection is emitted only for traces.
         ok: bool,
@@ -217,7 +222,8 @@ pub enum Event {
     Transfer { to: NodeId },
     /// Raft: this node's state differs from that of the other members.
     Diverged {
-        /// The log index at which the difference was noticed.
+        /// The log index at which this node's state was found to differ from the other members'
+        /// state.
         index: u64,
     },
     /// Raft: the leader transfers leadership because its disk is slow. It takes `ms` to store an

@@ -54,8 +54,8 @@ pub trait Protocol: Sized {
         effects: &mut Effects<Self>,
     );
 
-    /// Does the work that is batched over many steps. The driver calls it before each
-    /// [`Effects::commit`].
+    /// Does the work that is cheaper to do once for a whole batch of inputs than in each `step`.
+    /// The daemon or simulator calls it before each [`Effects::commit`].
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>);
 
     /// Returns when the driver must send the next [`Input::Tick`]; `None` if no timer is set.
@@ -131,10 +131,11 @@ pub enum Task<S> {
     Verify(NodeId, PublicKey, String),
     /// Generate a new key pair, and store it beside the one in use. Answered by [`Input::KeyMade`].
     MakeKey,
-    /// Send this answer to a node that has asked to join. Answers come in the order of the
-    /// requests.
+    /// Send this answer to a node that has asked to join the cluster. These tasks are issued in the
+    /// order in which the requests to join arrived.
     Receive(NodeId, Reception),
-    /// A snapshot of this kind covers the log up to this position, so that part can be deleted.
+    /// Release the write-ahead log's records of this kind up to this position. A snapshot covers
+    /// them, so they can be deleted.
     Release(Kind, u64),
     /// Stop the node, because it is no longer a member.
     Retire,
@@ -166,15 +167,17 @@ pub struct Effects<P: Protocol> {
     messages: Vec<(DurabilityRequirement, Envelope<P::Message>)>,
     disconnects: Vec<(DurabilityRequirement, NodeId)>,
     answers: Vec<(RequestId, Answer)>,
-    /// What must be durable before each of `answers` is sent. It is a separate list, so that
-    /// `answers`, with its many watch lines, can be passed on without copying.
+    /// For each item of `answers`, the state that must be on the disk before it is sent. This is a
+    /// separate list so that `answers`, which may hold many watch events, can be passed on without
+    /// copying.
     answer_needs: Vec<DurabilityRequirement>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
     clock: u64,
     pub(crate) allowance: BatchLogSpaceBudget,
-    /// What must be durable before the effects that are added from now on may leave the node.
+    /// The state that must be on the disk before newly added messages, answers and tasks may be
+    /// delivered. [`Self::needing`] sets it.
     needs: DurabilityRequirement,
     pub(crate) saving: FlushSaveMode,
 }
@@ -206,7 +209,7 @@ impl<P: Protocol> Effects<P> {
         Self { answers, ..Self::default() }
     }
 
-    /// Adds a record that the commit will write to the log.
+    /// Adds a record that [`Self::commit`] will write to the write-ahead log.
     pub fn persist(&mut self, record: P::Record) {
         self.records.push(record);
     }
@@ -216,18 +219,19 @@ impl<P: Protocol> Effects<P> {
         &self.records
     }
 
-    /// Sends `message` without waiting for the commit. The message must promise nothing about this
-    /// node's disk. This lets a leader and its followers sync in parallel (Raft thesis §10.2.1).
+    /// Sends `message` without waiting for this node's disk sync, so the message must not promise
+    /// that anything unsynced is stored. This lets a leader and its followers sync in parallel
+    /// (Raft thesis §10.2.1).
     ///
-    /// The events so far are released with the message, so that no trace shows its effect before
-    /// its cause.
+    /// The events recorded so far are released too, so that no trace shows the message's effect
+    /// before its cause.
     pub fn send_early(&mut self, to: Recipients, message: P::Message) {
         self.release_early_events();
         self.early.messages.push(Envelope { to, message });
     }
 
-    /// Runs `add`, and lets the effects that it adds wait for only one part of the state to be
-    /// durable: `needs`.
+    /// Runs the closure `add`. The messages, answers and tasks that it adds are held back only
+    /// until the part of the node's state that `needs` names is on the disk.
     pub(crate) fn needing<T>(
         &mut self,
         needs: DurabilityRequirement,
@@ -239,20 +243,21 @@ impl<P: Protocol> Effects<P> {
         result
     }
 
-    /// Lets all events so far leave before the commit, even those that report a disk sync. Call
-    /// this only when a sync has just ended.
+    /// Lets all recorded events be delivered without waiting for the next disk sync. That includes
+    /// the events that report a completed sync, so call this only when a sync has just ended.
     pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }
 
-    /// Releases the events so far ahead of the commit, except those that report a disk sync.
+    /// Lets the recorded events be delivered without waiting for the disk sync, except the events
+    /// that report that sync as completed.
     fn release_early_events(&mut self) {
         let released = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
         self.early.events.extend(released);
     }
 
-    /// Answers a request without waiting for the commit. The answer must hold whatever happens to
-    /// this node's disk, for example because a majority already has the write.
+    /// Answers a request without waiting for this node's disk sync. The answer must stay true even
+    /// if the sync fails, for example because a majority already has the write.
     pub fn answer_early(&mut self, to: RequestId, answer: Answer) {
         self.early.answers.push((to, answer));
     }
@@ -276,7 +281,8 @@ impl<P: Protocol> Effects<P> {
         });
     }
 
-    /// Takes the effects that may be delivered before the commit.
+    /// Takes the messages, answers and events that may be delivered without waiting for the disk
+    /// sync in [`Self::commit`].
     pub fn take_early(&mut self) -> Outbox<P> {
         std::mem::take(&mut self.early)
     }

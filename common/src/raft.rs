@@ -192,21 +192,23 @@ pub struct Raft {
     peers: BTreeMap<NodeId, Duration>,
     /// The acknowledgement that this node still owes the leader.
     acknowledgement: Option<PendingAppendAck>,
-    /// The highest heartbeat round that this node has received from the leader in the current term.
+    /// The highest heartbeat round number that this node has received from the leader in the
+    /// current term. Acknowledging it confirms the leadership, which the leader needs for reads.
     round: u64,
     timers: Timers<RaftTimer>,
     snapshots: SnapshotTracker,
     standing: Standing,
     /// The free space on this node's disk.
     free_space: FreeSpace,
-    /// The term, first index and size of the last entries that were rejected for lack of space.
+    /// The term, first index and total size in bytes of the entries that this node last rejected
+    /// because its disk had no space for them.
     rejected_entries: (Term, Index, u64),
     /// Whether the cluster has disk space for writes, according to the leader's last message.
     leader_has_space: bool,
     /// The commit index that the leader has last reported.
     leader_commit: Index,
-    /// Whether this node is about to stop and need not wait for a vote to move to another member. A
-    /// retiring node does not campaign.
+    /// Whether this node is about to stop, and no longer has to wait for another member to replace
+    /// it as a voter. Such a node starts no election.
     is_retiring: bool,
     leader_heard_at: Time,
     /// The latest removed member that [`Self::take_removed`] has reported to the other protocols.
@@ -231,7 +233,8 @@ enum RaftRole {
     PreCandidate {
         votes: BTreeSet<NodeId>,
         real_votes: Option<BTreeSet<NodeId>>,
-        /// Whether this node has left the election to a rival, and so ignores further pre-votes.
+        /// Whether this pre-candidate has given way to another one, to avoid a split vote. It then
+        /// ignores the pre-votes that it receives.
         is_withdrawn: bool,
     },
     Candidate {
@@ -250,8 +253,8 @@ struct LeaderState {
     progress: BTreeMap<NodeId, FollowerProgress>,
     rounds: HeartbeatRounds,
     transfer: Option<LeaderTransfer>,
-    /// Whether the next flush sends the commit index and the entries that were held back to save
-    /// messages.
+    /// Whether the next `flush` must send the followers what the leader has delayed to save
+    /// messages: its commit index, and some entries.
     must_send_held_back: bool,
     /// The result of the last comparison of each member's state hash with the leader's.
     state_comparisons: BTreeMap<NodeId, StateHashComparison>,
@@ -263,8 +266,9 @@ struct LeaderState {
     steering: Steering,
     /// Whether this leader has begun a leadership transfer because it is about to stop.
     has_handed_over: bool,
-    /// The earliest time for the next leadership transfer that is not urgent, such as one to the
-    /// preferred zone, or one that lets this voter be replaced.
+    /// The earliest time at which this leader may start another leadership transfer that is not
+    /// urgent. Examples are a transfer to the preferred zone, and one that lets this node be
+    /// demoted.
     next_transfer_at: Time,
 }
 
@@ -282,8 +286,8 @@ enum RaftTimer {
     /// No leader was heard for an election timeout.
     Election,
     Heartbeat,
-    /// The leader must send what it has held back: the commit index, and entries for slower
-    /// members.
+    /// It is time for the leader to send what it has delayed to save messages: its commit index,
+    /// and the entries for slower members.
     HeldBack,
     /// The minimum interval between two deliveries to observers has passed.
     Feed,
@@ -368,7 +372,8 @@ impl Protocol for Raft {
     }
 }
 
-/// When a message or an answer is sent: at once, or after this batch's records are synced.
+/// When Raft sends a message or an answer: at once, or after the pending writes to its log are
+/// synced to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendTiming {
     Now,
@@ -376,8 +381,9 @@ pub(crate) enum SendTiming {
 }
 
 impl SendTiming {
-    /// The timing for a message that reports the durable position after a save. A blocking save
-    /// advances that position before the sync happens, so the message must wait for the sync.
+    /// Returns when to send a message that reports how much of the log is durable, just after a
+    /// save. A blocking save counts entries as durable before the disk sync happens, so the message
+    /// must then wait for the sync.
     pub(crate) fn after_save(saving: FlushSaveMode) -> Self {
         if saving == FlushSaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
@@ -414,8 +420,8 @@ impl Raft {
         }
     }
 
-    /// Sets the heartbeat timer. A member that does not lead needs the timer only to save its
-    /// commit index.
+    /// Sets the heartbeat timer if this node needs it. A leader always does. Any other member needs
+    /// it only while its commit index is unsaved, because it saves the index when the timer fires.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
             let is_hurried =

@@ -25,7 +25,7 @@ pub struct Findings {
     /// Whether the daemon started so recently that members unknown to it may not have dialled it
     /// yet.
     pub has_just_started: bool,
-    /// Whether the request's timeout ended the survey before all members could answer.
+    /// Whether the `explain` request timed out before all members could answer this node's queries.
     pub is_cut_short: bool,
     pub host: HostFacts,
 }
@@ -38,7 +38,8 @@ impl Findings {
     }
 }
 
-/// Derives the advice of `explain` from this node's knowledge and the other members' answers.
+/// Derives the advice that `explain` gives while members are missing. It uses what this node knows
+/// about the cluster, and what the other members answered when it queried them.
 pub(super) struct RecoveryAdvice<'a> {
     own: Knowledge,
     findings: &'a Findings,
@@ -76,8 +77,9 @@ impl<'a> RecoveryAdvice<'a> {
         node == self.own.node || self.own.connected.contains(&node)
     }
 
-    /// Returns the fact that says whether this node is connected to a majority of the voters. The
-    /// voters are taken from the newest log in the survey.
+    /// Returns the line of `explain` that says whether this node is connected to a majority of the
+    /// voters. The voters are taken from the newest log among this node and the members that
+    /// answered its queries.
     pub(super) fn quorum(&self) -> Fact {
         let newest = self.newest();
         let missing = newest.voters.iter().filter(|(id, _)| !self.is_linked(**id));
@@ -98,9 +100,9 @@ impl<'a> RecoveryAdvice<'a> {
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
 
-    /// Replaces or extends the `usual` advice if members refuse each other's connections, which no
-    /// other step can fix. Members do so after a recovery has split the cluster, or if they don't
-    /// know each other.
+    /// Returns the advice of `explain`, taking into account members that refuse each other's
+    /// connections. That happens after a recovery has split the cluster, or if two members don't
+    /// know each other. The `usual` advice can't fix this, so it is replaced or extended.
     pub(super) fn with_refusal_advice(
         &self,
         usual: Option<String>,
@@ -128,14 +130,15 @@ impl<'a> RecoveryAdvice<'a> {
     }
 
     /// If this node and a running member don't know each other, returns advice with the command
-    /// that introduces them. With `has_leader`, this node knows all members, so it ignores unknown
-    /// nodes that claim to be one.
+    /// that introduces them. A node that has a leader knows all members. So if `has_leader` is
+    /// true, unknown nodes that claim to be members are ignored.
     fn introduction_advice(&self, has_leader: bool) -> Option<String> {
         let Findings { survey, command, .. } = self.findings;
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
         let is_apart =
             |member: &&Member| !self.is_linked(member.id) && is_shell_safe(&member.address);
-        // This node may have learned since a stranger's last call that the stranger is a member.
+        // `strangers` lists the nodes that claimed to be members while this node did not know them.
+        // Skip those that it has since learned are members.
         let is_unknown =
             |member: &&Member| self.own.members.iter().all(|known| known.id != member.id);
         let stranger = survey.strangers().filter(is_unknown).find(is_apart);
@@ -249,7 +252,8 @@ impl<'a> RecoveryAdvice<'a> {
         }
     }
 
-    /// Returns whether all running members have answered the survey, and none can win an election.
+    /// Returns whether no leader can be elected: all running members have answered the queries of
+    /// `explain`, and their answers show that none can win an election.
     fn is_deadlocked(&self) -> bool {
         let answered = || self.findings.survey.knowledge().chain([&self.own]);
         let all: BTreeMap<_, _> =

@@ -60,9 +60,9 @@ impl Node {
     }
 }
 
-/// Returns whether the log entries after the snapshot must stay in memory. A restarted node does
-/// not know which entries the other members lack. It can send them a snapshot instead only if it
-/// has the disk space to write one.
+/// Returns whether a restarting node must keep in memory the Raft entries that follow its snapshot.
+/// Other members may lack these entries, and the node does not know which. So it keeps them unless
+/// it has the disk space to write a new snapshot, which it could send instead.
 fn is_log_needed<D: Disk>(known: &Identity, storage: &Storage<D>) -> Result<bool, StorageError> {
     if known.broadcast.members.len() <= 1 {
         return Ok(false);

@@ -52,7 +52,8 @@ impl Node {
         self.overview_with(now, HostFacts::default())
     }
 
-    /// Like [`Self::overview`], but includes the daemon's facts in `host`.
+    /// Returns the answers to `status`, `members` and `explain`, each with the operation's name.
+    /// They include `host`: what the daemon knows about its files and network links.
     pub fn overview_with(
         &self,
         now: Time,
@@ -67,7 +68,8 @@ impl Node {
         ]
     }
 
-    /// Returns the answer to `status`, including the daemon's facts in `host`.
+    /// Returns the answer to `status`. It includes `host`: what the daemon knows about its files
+    /// and network links.
     pub fn status_with(&self, now: Time, host: &HostFacts) -> Status {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
@@ -100,7 +102,8 @@ impl Node {
         StorageLimits::from(&self.config.keeping)
     }
 
-    /// Returns the answer to `status`, without the facts that only the daemon knows.
+    /// Returns the answer to `status`, without what the daemon knows about its files and network
+    /// links.
     pub fn status(&self, now: Time) -> Status {
         self.status_with(now, &HostFacts::default())
     }
@@ -196,9 +199,9 @@ impl Node {
         Some(self.raft()?.progress_of(member))
     }
 
-    /// Returns whether `member` has caught up with Raft's log, or need not. A member that is still
-    /// catching up counts as working if there is no leader to catch up with, or no key can be in
-    /// raft mode.
+    /// Returns whether `member` counts as working, which normally means that it has caught up with
+    /// Raft's log. A member that is still catching up also counts if there is no leader, or if no
+    /// key can be in raft mode.
     pub(super) fn is_working(&self, member: NodeId) -> bool {
         self.raft_mode.as_ref().is_none_or(|raft_mode| match raft_mode.raft().progress_of(member) {
             MemberProgress::CaughtUp => true,

@@ -50,8 +50,9 @@ impl Node {
         }
     }
 
-    /// Returns the mode that serves `request`, or the reason why none can. Returns `None` if the
-    /// node or the daemon answers the request itself; see [`crate::ops::served`].
+    /// Returns the replication mode (raft, causal or broadcast) that serves `request`, or the
+    /// reason why none can. Returns `None` if the node or the daemon answers the request without a
+    /// mode; see [`crate::ops::served`].
     fn route(&self, request: &Request) -> Option<Result<Mode, Failure>> {
         use Request as R;
         let has_log = self.raft_mode.is_some();
@@ -80,7 +81,8 @@ impl Node {
             R::List(range) => self.mode_to_list(range),
             R::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
             R::ModeSet(set) => self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft),
-            // Without a log, the members and the version are known from gossip.
+            // A cluster without a Raft log spreads its members and its version by gossip, so
+            // broadcast mode serves these requests.
             R::MemberRemove(_) | R::UpgradeFinalize if lacks_log => Ok(Mode::Broadcast),
             R::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
             R::MemberInvite(_) | R::MemberWithdraw(_) | R::Invitations | R::Secrets(_) => {
@@ -121,7 +123,8 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
-        // Raft mode checks the cluster version itself, because the leader has the current one.
+        // Refuse a request that the cluster version does not support yet. Raft mode does this check
+        // itself, because the leader has the current version.
         let target = target.and_then(|mode| match mode {
             Mode::Raft => Ok(mode),
             Mode::Broadcast | Mode::Causal => {
@@ -147,8 +150,9 @@ impl Node {
         request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
     }
 
-    /// Returns the mode that serves a list. A list that may span several modes goes to raft mode
-    /// first, and the keys of the other modes are added to its page.
+    /// Returns the replication mode that serves a `list` request. If the range may hold keys of
+    /// several modes, raft mode lists its keys first, and the other modes' keys are then added to
+    /// the reply.
     fn mode_to_list(&self, range: &Range) -> Result<Mode, Failure> {
         if self.may_span_modes(range) {
             return Ok(Mode::Raft);
@@ -189,8 +193,8 @@ impl Node {
             .with_hint("use one of the prefixes in distdbctl mode list"))
     }
 
-    /// Fails unless this node runs Raft: it may not have joined yet, or its cluster may have no
-    /// log.
+    /// Fails if this node does not run Raft, because it has not joined a cluster yet or because its
+    /// cluster was created in broadcast mode.
     pub(super) fn check_raft(&self) -> Result<(), Failure> {
         if self.raft_mode.is_some() {
             return Ok(());
@@ -212,11 +216,11 @@ impl Node {
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100))
     }
 
-    /// Checks whether `prefix` may be switched to `rule`.
+    /// Checks whether `mode set` may switch `prefix` to the replication mode in `rule`.
     ///
-    /// In causal and broadcast mode, each node has its own keys, which the change must not hide. So
-    /// every member must confirm through the log that it has no such keys, and all members must be
-    /// connected. Raft mode checks its own keys.
+    /// A switch must not hide existing keys. In causal and broadcast mode, any member may have keys
+    /// that the others lack. So all members must be connected, and each must confirm through the
+    /// Raft log that it has no such keys with the prefix. Raft mode checks its own keys.
     fn check_mode_set(&self, prefix: &str, rule: Rule) -> Result<(), Failure> {
         self.check_raft()?;
         if prefix.is_empty() {
@@ -252,15 +256,16 @@ impl Node {
         })
     }
 
-    /// If a mode change awaits this node's consent, reports whether the node has keys with the
-    /// change's prefix.
+    /// Answers a pending change of a prefix's replication mode, if it awaits this node's consent.
+    /// The answer says whether this node has keys that the change would hide.
     pub(super) fn answer_mode_change(&mut self, effects: &mut Effects<Self>) {
         let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {
             return;
         };
         let has_keys = self.has_local_keys(prefix);
-        // Report "no keys" only once the deletions are durable, or a crash could restore the keys.
+        // Report "no keys" only once causal mode's writes so far are on the disk. They may include
+        // the deletions that emptied the prefix, and a crash would bring those keys back.
         let (position, durable) = self.causal.as_ref().map_or((0, 0), Causal::positions);
         let emptied = self.empty_mode_change.filter(|(change, _)| *change == index);
         self.empty_mode_change = (!has_keys).then(|| emptied.unwrap_or((index, position)));
@@ -272,8 +277,9 @@ impl Node {
         });
     }
 
-    /// Answers a request that no mode serves. Returns `None` if the answer is sent separately, as
-    /// for a `wait` or a reply that the driver builds.
+    /// Answers a request that the node handles itself, without raft, causal or broadcast mode.
+    /// Returns `None` if the answer is sent separately, as for a `wait` or a reply that the daemon
+    /// builds.
     fn answer_locally(
         &mut self,
         now: Time,
@@ -329,8 +335,9 @@ impl Node {
     }
 }
 
-/// Returns what must be durable before the node's own answer to `request` is sent. Status reports
-/// and health checks wait for nothing, so that they work while the disk hangs.
+/// Returns which state must be on the disk before the node sends its answer to `request`, a request
+/// that needs no replication mode. Status reports and health checks wait for nothing, so that they
+/// work while the disk hangs.
 fn required_durability(request: &Request) -> DurabilityRequirement {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);

@@ -40,8 +40,9 @@ impl Node {
         }
     }
 
-    /// Proposes `secret` as the cluster's secret, if the cluster has none and has never removed
-    /// this one. Does nothing until the node is ready and the cluster version supports secrets.
+    /// Proposes to register `secret`, a hash, as the secret with which nodes join the cluster. Does
+    /// nothing if the cluster already has a secret, or has removed this one before. Also does
+    /// nothing until the node is ready and the cluster version supports secrets.
     fn offer_secret(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
         let is_wanted = self.is_ready() && self.invitations().would_adopt(secret.id());
         if !is_wanted || self.cluster_version() < SECRETS_VERSION {
@@ -57,9 +58,10 @@ impl Node {
         }
     }
 
-    /// Refuses a node that joins with the cluster secret under a member's name, until that member
-    /// has been absent for long enough. Without this delay, two machines with the same name would
-    /// keep evicting each other. Both the contacted member and the leader run this check.
+    /// Refuses a node that uses the cluster secret to join under an existing member's name, until
+    /// that member has been absent for long enough. Otherwise two machines with the same name would
+    /// keep evicting each other. The member that the node contacts runs this check, and so does the
+    /// leader.
     pub(super) fn check_name_takeover(
         &mut self,
         now: Time,

@@ -47,7 +47,8 @@ impl Node {
             Message::Broadcast(message) => {
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
-            // Drop a forwarded join that may not take its name yet. The newcomer will retry.
+            // Drop a forwarded request to join if it would take the name of a member that has not
+            // been absent for long enough. The joining node will retry.
             Message::Raft(raft_mode::message::Message::Join(newcomer))
                 if self
                     .check_name_takeover(now, (newcomer.node, &newcomer.name), newcomer.ticket)
@@ -85,7 +86,7 @@ impl Node {
         }
     }
 
-    /// Notifies the prober and the other modes of the links that have ended.
+    /// Notifies raft mode, causal mode and the link prober of the peer connections that have ended.
     pub(super) fn notify_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.forget_ended_links(now);
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
@@ -138,8 +139,8 @@ impl Node {
         self.with_raft_mode(effects, |raft_mode, inner| raft_mode.step(now, input, inner));
     }
 
-    /// Runs `step` on raft mode, and passes the resulting changes on to causal mode, the watches
-    /// and the waiting clients. Returns `None` if this node has no log.
+    /// Calls `step` with this node's `RaftMode`, and passes the resulting changes on to causal
+    /// mode, the watches and the waiting clients. Returns `None` if this node does not run Raft.
     pub(super) fn with_raft_mode<T>(
         &mut self,
         effects: &mut Effects<Self>,

@@ -13,8 +13,9 @@ impl Node {
         self.causal.as_ref().map_or(0, Causal::unsent_writes)
     }
 
-    /// Returns the number of overdue causal writes that only this node has. A write is overdue
-    /// after five seconds, or at once while the node has no connected peer.
+    /// Returns the number of writes in causal mode that only this node has, although they should
+    /// have reached another member by now. A write counts once it is five seconds old, or at once
+    /// while the node has no connected peer.
     #[doc(hidden)]
     pub fn overdue_causal_writes(&self, now: Time) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.overdue_writes(now, self.config.node))
@@ -27,23 +28,24 @@ impl Node {
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(|_| true))
     }
 
-    /// Like [`Self::causal_writes_lost_by_removal`], but counts only the writes that this node made
-    /// itself.
+    /// Returns an upper bound on the number of writes in causal mode that this node made itself,
+    /// and that the cluster lost by removing this node.
     #[doc(hidden)]
     pub fn own_causal_writes_lost_by_removal(&self) -> u64 {
         let is_own = |writer| writer == self.config.node;
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(is_own))
     }
 
-    /// Describes each connected member, including this node, that has overdue causal writes: writes
-    /// that should have reached another member by now.
+    /// Describes each connected member, including this node, that has the only copy of writes in
+    /// causal mode which should have reached another member by now.
     pub(super) fn members_with_unsent_writes(&self, now: Time) -> impl Iterator<Item = String> {
         let members = self.causal.iter().flat_map(move |causal| causal.overdue_members(now));
         members.map(|(name, writes)| describe_unsent(name.as_str(), writes))
     }
 
-    /// Refuses to remove a member that has the only copy of overdue causal writes. A forced removal
-    /// skips this check, and is rewritten to an ordinary removal.
+    /// Refuses to remove a member that has the only copy of writes in causal mode which should have
+    /// been replicated by now. A forced removal skips this check: `request` is changed to an
+    /// ordinary removal.
     pub(super) fn check_removal(&self, now: Time, request: &mut Request) -> Result<(), Failure> {
         if let Request::ForcedMemberRemove(removal) = request {
             *request = Request::MemberRemove(removal.clone());

@@ -14,8 +14,8 @@ use crate::ops::span::Span;
 use crate::ops::view::{Action, KeyAccess, Keys};
 
 impl Node {
-    /// Returns the mode that serves a read of `key`, which may also be a prefix whose keys share
-    /// one mode.
+    /// Returns the replication mode that serves a read of `key`. `key` may also be a prefix whose
+    /// keys are all in one mode.
     pub(super) fn mode_to_read(&self, key: &str, read: Option<Read>) -> Result<Mode, Failure> {
         let mode = self.mode_of(key)?;
         if let (true, Some(raft_mode)) = (read != Some(Read::Stale), &self.raft_mode) {
@@ -27,8 +27,8 @@ impl Node {
     /// Returns the mode that serves a put of `key`. Fails if that mode can't guarantee `acks`.
     pub(super) fn mode_to_put(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         let mode = match self.mode_of(key.as_str())? {
-            // Causal mode checks for a pending mode change itself, because its requests may have to
-            // wait first.
+            // `mode_to_write` fails while a change of the key's mode is pending. Causal mode does
+            // that check itself, later, because it may have to queue the request first.
             Mode::Causal => Mode::Causal,
             Mode::Raft | Mode::Broadcast => self.mode_to_write(key)?,
         };
@@ -75,9 +75,9 @@ impl Node {
         Err(self.mode_mismatch(message, hint))
     }
 
-    /// Builds the failure for a request that its key's mode does not support. `hint` should suggest
-    /// a `distdbctl mode` command; it is replaced in a cluster created in broadcast mode, which
-    /// refuses those commands.
+    /// Builds the failure for a request that its key's replication mode does not support. `hint`
+    /// should suggest a `distdbctl mode` command. A cluster that was created in broadcast mode
+    /// refuses those commands, so it gives `ONLY_BROADCAST_HINT` instead.
     fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
         let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST_HINT };
         Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
@@ -125,9 +125,9 @@ impl Node {
         Err(self.mode_mismatch(message, USE_CAUSAL_HINT))
     }
 
-    /// Returns the mode that serves a `sync` request. Only causal mode supports a prefix or a dry
-    /// run. A plain `sync` goes to broadcast mode, unless the cluster has causal prefixes and no
-    /// broadcast prefixes.
+    /// Returns the replication mode that serves a `sync` request. A `sync` with a prefix, or a dry
+    /// run, needs causal mode. Any other `sync` goes to broadcast mode, unless the cluster has
+    /// prefixes in causal mode and none in broadcast mode.
     pub(super) fn mode_to_sync(
         &self,
         prefix: Option<&str>,
@@ -143,8 +143,8 @@ impl Node {
     /// Checks that the keys of `request` are in raft mode, for operations that no other mode
     /// supports.
     pub(super) fn check_consensus(&self, request: &Request) -> Result<(), Failure> {
-        // Only keys in raft mode have a history. So a read of a past revision may name a prefix
-        // with several modes, and returns only the keys in raft mode.
+        // A read of a past revision may name a prefix whose keys are in several modes. It returns
+        // only the keys in raft mode, because the other modes keep no history.
         let looks_back = matches!(request, Request::Diff(_) | Request::List(_));
         for selection in selections_needing_raft(request) {
             if let Selection::Prefix(prefix) = &selection
@@ -175,7 +175,7 @@ impl Node {
     }
 
     /// Returns the part of this node that implements causal mode. Fails with `not_ready` if the
-    /// node has no log.
+    /// node has none, because it does not run Raft.
     pub(super) fn require_causal(&self) -> Result<&Causal, Failure> {
         self.causal.as_ref().ok_or_else(|| {
             let message = format!("{} does not serve keys in causal mode", self.config.name);
@@ -210,11 +210,13 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     }
 }
 
-/// Returns the keys and prefixes of `request` that must be in raft mode. Key ranges normally need
-/// not be, because they skip the keys in other modes. The same holds for a scan of a single key.
+/// Returns the keys and prefixes in `request` that must be in raft mode for it to be accepted. Key
+/// ranges are normally omitted, because a range operation just skips the keys in other modes. A
+/// scan of a single key is omitted for the same reason.
 fn selections_needing_raft(request: &Request) -> Vec<Selection> {
-    // In a fenced transaction, a range that equals a key or a prefix must be in raft mode, too.
-    // Otherwise adding a fence to a `txn` would turn its refusal into an empty result.
+    // A `txn` on a key or prefix outside raft mode is refused. With a fence, the key or prefix
+    // arrives as a range, so check such ranges too. Otherwise adding a fence would turn the refusal
+    // into an empty result.
     let is_fenced = matches!(request, Request::TransactFenced(txn) if txn.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|KeyAccess { keys, action, .. }| {
@@ -361,7 +363,8 @@ pub(super) mod tests {
         assert_eq!(code, ErrorCode::ModeMismatch);
     }
 
-    /// S10: no reply claims that more nodes have a write than really do.
+    /// A write is refused if its mode can't guarantee the requested `acks`. Otherwise the reply
+    /// would suggest more copies than exist (S10 in `spec/PROPERTIES.md`).
     #[test]
     fn acks_that_a_mode_can_not_keep_are_refused() {
         for (mode, acks) in [

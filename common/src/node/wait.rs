@@ -28,11 +28,12 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub(super) struct ClientWaitConditions {
     all: WaitingRequests<ConditionWaiter>,
-    /// The waiting requests, grouped by condition.
+    /// The open `wait` requests, grouped by the condition that they wait for.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
-    /// Awaited keys that have changed since they were last checked.
+    /// The keys that clients `wait` for, and that have changed since they were last checked.
     changed: BTreeSet<Key>,
-    /// The mode table and readiness at the time when all awaited keys were last checked.
+    /// The prefixes' modes and the readiness of broadcast mode, as of the last check of all keys
+    /// that clients `wait` for. If either changes, all those keys are checked again.
     checked_under: Option<KeyVisibilityInputs>,
 }
 
@@ -42,10 +43,12 @@ struct ConditionWaiter {
     condition: Condition,
 }
 
-/// The node state that can make an awaited key appear without any write to that key.
+/// The parts of a node's state whose change can make a key appear without any write. After such a
+/// change, the keys that clients `wait` for must be checked again.
 #[derive(Debug, PartialEq, Eq)]
 struct KeyVisibilityInputs {
-    /// The digest of the mode table; `None` while it is not known.
+    /// A hash of the table that assigns replication modes to prefixes; `None` while this node does
+    /// not know the table.
     modes: Option<u64>,
     serves_broadcast: bool,
 }
@@ -83,8 +86,8 @@ impl ClientWaitConditions {
         Some(request)
     }
 
-    /// Returns whether no wait needs checking. Waits for `stopping` without a deadline don't count,
-    /// because a gateway keeps one open all the time.
+    /// Returns whether no open `wait` request needs checking. Requests that wait without a deadline
+    /// for the node to stop are ignored, because a gateway keeps one open all the time.
     fn is_idle(&self) -> bool {
         self.all.is_empty()
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
@@ -94,8 +97,8 @@ impl ClientWaitConditions {
         self.keys().next().is_some()
     }
 
-    /// Iterates over the awaited keys. This relies on `Key` sorting directly before `Stopping` in
-    /// [`Condition`].
+    /// Iterates over the keys that clients `wait` for. This relies on the variant `Key` sorting
+    /// directly before `Stopping` in [`Condition`].
     fn keys(&self) -> impl Iterator<Item = &Key> {
         self.waiting.range(..Condition::Stopping).rev().map_while(
             |(condition, _)| match condition {
@@ -109,14 +112,15 @@ impl ClientWaitConditions {
         )
     }
 
-    /// Marks the changed `key` for the next check, if a client waits for it.
+    /// Notes that `key` has changed, so that any `wait` requests for it are checked again.
     pub(super) fn on_change(&mut self, key: &Key) {
         if self.waiting.contains_key(&Condition::Key(key.clone())) {
             self.changed.insert(key.clone());
         }
     }
 
-    /// Marks the awaited keys that raft mode has changed since the revision `position`.
+    /// Notes which keys raft mode has changed since the revision `position`, so that any `wait`
+    /// requests for them are checked again.
     pub(super) fn on_advance(&mut self, position: u64, state: &State) {
         if position == state.revision || !self.has_keys() {
             return;
@@ -129,13 +133,15 @@ impl ClientWaitConditions {
         }
     }
 
-    /// Marks all awaited keys for the next check, when it is unknown which keys have changed.
+    /// Schedules a new check of all keys that clients `wait` for. Call this when it is unknown
+    /// which keys have changed.
     pub(super) fn on_jump(&mut self) {
         self.changed = self.keys().cloned().collect();
     }
 
-    /// Returns the awaited conditions for which `holds` is true, and clears the set of changed
-    /// keys. The caller removes the waits.
+    /// Returns the conditions of open `wait` requests for which `holds` is true. Of the keys, only
+    /// those that have changed since the last call are tested. The caller removes the satisfied
+    /// requests.
     fn take_satisfied(&mut self, holds: impl Fn(&Condition) -> bool) -> Vec<Condition> {
         let changed = std::mem::take(&mut self.changed).into_iter().map(Condition::Key);
         let mut all: Vec<_> = changed.filter(&holds).collect();
@@ -204,8 +210,8 @@ impl Node {
 
     fn condition_holds(&self, condition: &Condition) -> bool {
         match condition {
-            // A node that has just met its leader first gets a moment to catch up, because scripts
-            // expect a node that lacks few entries to be ready after `wait leader`.
+            // Scripts expect a node that lacks few entries to be ready after `wait leader`. So a
+            // node that has just found its leader gets a moment to catch up before the wait ends.
             Condition::Leader => {
                 self.raft().is_some_and(|raft| raft.leader().is_some() && !raft.is_settling())
             }
@@ -229,8 +235,9 @@ impl Node {
         }
     }
 
-    /// Builds the answer to a wait whose condition holds. For a key or a revision, the answer
-    /// carries this node's position, so that the client's session never reads an older state.
+    /// Builds the answer to a `wait` request whose condition holds. After a wait for a key or a
+    /// revision, the answer carries this node's revision or causal context, so that the client's
+    /// session never reads an older state.
     fn wait_reply(&self, condition: &Condition) -> (Header, Reply) {
         let mode = match condition {
             Condition::Key(key) => self.mode_of(key.as_str()).ok(),
@@ -271,8 +278,9 @@ impl Node {
         self.waits = waits;
     }
 
-    /// Marks all awaited keys for the next check if the mode table or the readiness of broadcast
-    /// mode has changed.
+    /// Schedules a new check of all keys that clients `wait` for, if the prefixes' modes or the
+    /// readiness of broadcast mode have changed. Either change can make a key appear without a
+    /// write.
     fn recheck_if_visibility_changed(&mut self) {
         let raft_mode = self.raft_mode.as_ref().filter(|raft_mode| raft_mode.knows_modes());
         let visibility = KeyVisibilityInputs {

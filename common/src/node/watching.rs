@@ -16,9 +16,9 @@ use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
 
 impl Node {
-    /// Begins a watch. In raft mode, the watch may start at any revision that history still has, or
-    /// at a future one. The other modes keep no history, so a watch that resumes there first sends
-    /// all existing keys.
+    /// Begins a watch. In raft mode, it may start at any revision that is still in the history, or
+    /// at a future one. Causal and broadcast mode keep no history, so a watch that resumes in these
+    /// modes first sends all existing keys.
     pub(super) fn watch(
         &mut self,
         now: Time,
@@ -100,8 +100,9 @@ impl Node {
         )))
     }
 
-    /// Returns the modes that the keys of `selection` may be in. The watch reports the revisions of
-    /// the first mode, which is raft mode if that is among them.
+    /// Returns the replication modes that the keys of a watch's `selection` may be in. Raft mode,
+    /// if present, comes first. Each mode counts its own revisions, and the watch reports those of
+    /// the first mode.
     fn modes_of_selection(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
         let (text, has_more) = match selection {
             Selection::Key(key) => (key.as_str(), false),
@@ -115,8 +116,8 @@ impl Node {
         Ok([Mode::Raft, Mode::Causal, Mode::Broadcast].into_iter().filter(may_have).collect())
     }
 
-    /// Moves the watches' position to raft mode's current revision, so that the changes from before
-    /// a restart are not reported as new.
+    /// Marks all changes up to raft mode's current revision as already sent to watches, so that the
+    /// changes from before a restart are not reported as new.
     pub(super) fn skip_past_changes(&mut self) {
         if let Some(raft_mode) = &self.raft_mode {
             let state = raft_mode.state();
@@ -124,7 +125,8 @@ impl Node {
         }
     }
 
-    /// Returns the last revision of `mode` that was sent to the watches which have caught up.
+    /// Returns the revision up to which the changes in `mode` have been sent to watches, ignoring
+    /// watches that are still catching up.
     fn revision_of(&self, mode: Mode) -> u64 {
         match (mode, &self.causal) {
             (Mode::Raft, _) => self.watches.position(),
@@ -164,8 +166,8 @@ impl Node {
         free.collect::<Vec<_>>().into_iter()
     }
 
-    /// Sends more events to the watches of `connection`, whose client has read the earlier ones.
-    /// Ends the watches that have fallen too far behind.
+    /// Sends more events to the watches of `connection`, once its client has read the events sent
+    /// so far. Ends the watches that have fallen too far behind.
     pub(super) fn on_writable(&mut self, connection: u64, effects: &mut Effects<Self>) {
         self.watches.on_read(connection);
         if let Some(raft_mode) = &self.raft_mode {
@@ -193,11 +195,12 @@ impl Node {
         }
     }
 
-    /// Updates the watches after a change of the mode table. A watch whose revisions would now come
-    /// from another mode is ended, because it would miss changes. Any other watch continues, and
-    /// also covers the new modes of its keys.
+    /// Updates the watches after a prefix has changed its replication mode. Each watch reports the
+    /// revisions of one mode. If that would now be another mode, the watch is ended, because it
+    /// would miss changes. Any other watch continues, and also covers the new modes of its keys.
     ///
-    /// `sent_up_to` is the revision that raft mode's watches had been sent before this step.
+    /// `sent_up_to` is the revision up to which raft mode's changes had been sent to watches before
+    /// the change of mode was applied.
     pub(super) fn update_watch_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
         let Some(raft_mode) = &self.raft_mode else { return };
         let digest = raft_mode.state().modes.digest();
@@ -215,7 +218,8 @@ impl Node {
             let message = "the watched keys have changed mode";
             let failure = Failure::new(ErrorCode::ModeMismatch, message);
             let failure = failure.with_hint("start a new watch");
-            // Report a revision from which a new watch in raft mode would miss no change.
+            // End the watch with a revision from which the client can start a new watch in raft
+            // mode without missing a change.
             let was_raft = watch.modes[0] == Mode::Raft;
             let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
             if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {

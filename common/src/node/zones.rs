@@ -39,7 +39,8 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
     let working = |zone: &ZoneStatus| zone.voters.iter().filter(works).count();
     let all = status.zones.iter().map(working).sum::<usize>();
     let needed = voters(status) / 2 + 1;
-    // Report nothing if there are no zones, or if the majority is already lost.
+    // `spare` is how many working voters may fail without losing the majority. Return `None` if
+    // there are no zones, or if the majority is already lost.
     let spare = all.checked_sub(needed)?;
     let counts = status.zones.iter().map(|zone| format!("{} in {}", working(zone), name(zone)));
     let counts = counts.collect::<Vec<_>>().join(", ");

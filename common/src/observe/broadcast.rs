@@ -11,7 +11,8 @@ use crate::observe::Event;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum BroadcastEvent {
-    /// A peer's heartbeat carried new information.
+    /// In broadcast mode, this node has received a heartbeat that told it something new about the
+    /// peer `from`.
     Hear {
         from: NodeId,
         /// The sequence number of the sender's latest write.
@@ -22,40 +23,44 @@ pub enum BroadcastEvent {
         /// A hash of the set of peers to which the sender is connected.
         mesh: u64,
     },
-    /// Some writes of a peer will not arrive. That is harmless: this node does not serve yet, and
-    /// the state that it copies first must contain them.
+    /// This node will miss some writes that the peer `from` has broadcast. That is harmless,
+    /// because the node does not serve clients yet. Before it does, it copies a peer's keys, and
+    /// that copy must include these writes.
     Skip {
         from: NodeId,
-        /// The number of skipped writes.
+        /// How many of the peer's writes this node will not receive.
         writes: u64,
     },
-    /// This node refused to send its state to a peer, because it does not serve yet itself.
+    /// This node has refused to send a copy of its keys to the peer `to`, because it is not ready
+    /// to serve clients itself.
     RefuseSync { to: NodeId, session: u64 },
-    /// The sync from `donor` has failed. A node that does not serve yet drops what it has received.
+    /// Copying the keys of the peer `donor` has failed. If this node does not serve clients yet, it
+    /// drops the keys received so far.
     AbandonSync { donor: NodeId, session: u64 },
     /// The node's state at the end of a step that emitted other events.
     BroadcastState {
         /// The Lamport clock.
         clock: u64,
-        /// The number of this node's writes.
+        /// The sequence number of this node's latest write.
         number: u64,
         ready: bool,
-        /// The number of keys.
+        /// The number of keys that the node holds in broadcast mode.
         keys: u64,
         /// The number of deleted keys that the node still remembers.
         tombstones: u64,
         donor: Option<NodeId>,
         members: Vec<NodeId>,
         linked: Vec<NodeId>,
-        /// For each peer and its incarnation, the number of its last write known to this node.
+        /// For each peer and incarnation (one run of its process), the sequence number of the
+        /// peer's last write that this node knows of.
         seen: Vec<(NodeId, Incarnation, u64)>,
     },
     /// The node dropped its tombstones up to the Lamport clock value `through`.
     DropTombstones { through: u64 },
-    /// Lists the keys that the next `ServeSync` event sends, if that is part of an incremental
-    /// repair.
+    /// In an incremental repair of broadcast mode, this node has chosen the keys of the next chunk
+    /// to send to a peer. The `ServeSync` event for that chunk follows.
     SelectRepairKeys {
-        /// The keys of the chunk's entries. A chunk of hashes has none.
+        /// The keys that the chunk carries. Empty if the chunk carries only hashes.
         keys: Vec<Key>,
         /// Whether this node, the sender, has reached the end of its keys.
         done: bool,

@@ -41,29 +41,30 @@ pub enum CausalEvent {
     /// The transfer of a member's state to this node has completed.
     EndStateSync {
         donor: NodeId,
-        /// The number of keys that changed.
+        /// The number of this node's keys that the state transfer has changed.
         keys: u64,
     },
     /// The transfer of a member's state to this node was abandoned.
     AbandonStateSync { donor: NodeId, reason: &'static str },
-    /// All members are connected and none serves yet, so this node starts to serve with its own
-    /// state.
+    /// In causal mode, this node starts to serve clients without copying a peer's state first.
+    /// There is none to copy: all members are connected, and none of them serves yet.
     ServeWithoutDonor,
     /// This node starts to transfer its state to a peer.
     GiveState {
         to: NodeId,
-        /// The number that `to` has given this transfer.
+        /// The id of this state transfer, chosen by the receiver `to`.
         session: u64,
     },
-    /// A peer has seen the same writes, but its state differs.
+    /// A peer has applied the same writes as this node, so their states should be equal, but they
+    /// differ.
     StatesDiffer { peer: NodeId },
     /// The failure detector suspects that a peer has failed.
     Suspect { peer: NodeId },
     /// A peer is no longer suspected.
     Trust { peer: NodeId },
-    /// A snapshot is about to be written.
+    /// A snapshot of causal mode's state is about to be written to the disk.
     TakeCausalSnapshot {
-        /// The position of the last logged step that the snapshot covers.
+        /// The write-ahead log position of the last change that the snapshot includes.
         position: u64,
     },
     /// A detailed event that only traces need.
@@ -84,8 +85,8 @@ impl From<CausalDetail> for Event {
 }
 
 impl CausalEvent {
-    /// Whether the event reports a change that the daemon or simulator may have to react to: of the
-    /// node's readiness, or of which peers are suspected to have failed.
+    /// Whether the daemon or simulator may have to react to this event. That is the case if it
+    /// changes the node's readiness, or the set of peers that are suspected to have failed.
     pub(super) fn is_news(&self) -> bool {
         match self {
             Self::EndStateSync { .. }

@@ -32,8 +32,8 @@ impl Event {
         }
     }
 
-    /// Whether the event reports a change that the daemon or simulator may have to react to: of a
-    /// member, a link, a role or the node's readiness.
+    /// Whether the daemon or simulator may have to react to this event. That is the case if it
+    /// reports a change of a member, a peer connection, a Raft role or the node's readiness.
     pub fn is_news(&self) -> bool {
         match self {
             Self::Causal(event) => event.is_news(),

@@ -19,7 +19,8 @@ pub enum RaftEvent {
         base: EntryId,
         /// The commit index, as far as this node knows it.
         commit: u64,
-        /// The entry that precedes `entries`. The log may begin before `base`.
+        /// The log entry that directly precedes `entries`. It may be older than `base`, the
+        /// snapshot's last entry.
         prev: EntryId,
         entries: Vec<Held>,
         voters: Vec<NodeId>,
@@ -47,7 +48,8 @@ pub enum RaftEvent {
     SendAppended {
         to: NodeId,
         term: u64,
-        /// The number of the read-confirmation round that this answer acknowledges.
+        /// The number of the heartbeat round that this answer acknowledges. The leader needs these
+        /// acknowledgements to confirm its leadership before it serves reads.
         round: u64,
         /// Whether this node accepted the leader's entries.
         ok: bool,
@@ -67,7 +69,8 @@ pub enum RaftEvent {
         /// The last entry that the snapshot covers.
         index: u64,
     },
-    /// The node's Raft state at the end of a step that emitted other events.
+    /// The node's Raft state after it has handled an input. It is reported only if that input
+    /// caused other events.
     RaftState {
         term: u64,
         voted_for: Option<NodeId>,
@@ -97,7 +100,8 @@ pub enum RaftEvent {
         /// The entry that precedes `entries`.
         prev: EntryId,
         entries: Vec<Held>,
-        /// The observer's new commit index. With a full disk, it may store only some of `entries`.
+        /// The observer's new commit index. It falls short of the end of `entries` if the
+        /// observer's disk had no space for all of them.
         last: u64,
     },
 }

@@ -10,7 +10,8 @@ pub enum Readiness {
     Alone,
     /// The node has copied the complete state of a ready peer.
     Synced,
-    /// All members are connected and none is ready, so this node, with the lowest id, starts first.
+    /// No member is ready, although all are connected, so there is no state to copy. This node has
+    /// the lowest id, and therefore becomes ready first.
     Founded,
     /// No ready member was found in time, so the node serves with its own state. See
     /// [`crate::broadcast::doubt`].

@@ -18,26 +18,29 @@ const HEAD_BYTES: usize = 6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// [`crate::cluster::hello::Hello`], in JSON.
+    /// The handshake that each side sends first on a peer connection: a
+    /// [`crate::cluster::hello::Hello`] in JSON.
     Hello = 0,
-    /// [`crate::cluster::hello::Refused`], in JSON.
+    /// The rejection of a peer's handshake: a [`crate::cluster::hello::Refused`] in JSON.
     Refused = 1,
-    /// [`crate::node::Message`], in postcard.
+    /// A protocol message between two nodes: a [`crate::node::Message`], encoded with postcard.
     Message = 2,
-    /// [`crate::cluster::hello::Received`], in JSON.
+    /// The confirmation that a snapshot has arrived and is on the disk: a
+    /// [`crate::cluster::hello::Received`] in JSON.
     Received = 3,
     /// The sender's Lamport clock for the messages that follow, in postcard. A [`LastBackup`] may
     /// follow the clock; version 0.2.0 ignores it.
     Clock = 4,
-    /// [`crate::cluster::joining::Decision`], in JSON.
+    /// The answer to a node's request to join: a [`crate::cluster::joining::Decision`] in JSON.
     Decision = 5,
-    /// [`crate::cluster::joining::Application`], in JSON.
+    /// A node's request to join the cluster: a [`crate::cluster::joining::Application`] in JSON.
     Application = 6,
-    /// [`crate::ops::cluster::Report`], in JSON.
+    /// A node's diagnostics, for a bug report: a [`crate::ops::cluster::Report`] in JSON.
     Report = 7,
     /// A part of a long frame; see [`crate::peer::fragment`].
     Fragment = 8,
-    /// The first frame of an agent, or the answer to it, in JSON.
+    /// The first frame that an agent (a daemon that holds no keys) sends to a member, or the
+    /// member's answer. Both are JSON.
     Agent = 9,
 }
 
@@ -102,14 +105,16 @@ pub struct Pulse {
     /// The sender's clock in microseconds. Its origin is arbitrary, so only the sender can
     /// interpret it.
     pub sent_us: u64,
-    /// The last `sent_us` that the sender got from the receiver, and the microseconds since then.
+    /// Lets the receiver compute the round-trip time. It holds the `sent_us` of the receiver's
+    /// latest pulse, and the microseconds that have passed since that pulse arrived.
     pub echo_us: Option<(u64, u64)>,
     /// How long the sender's disk takes to sync.
     pub sync_ms: u64,
 }
 
-/// The prefix that marks a `Clock` frame as a [`Pulse`]: the clock 0, and then an invalid varint.
-/// An older node reads only the clock 0, and ignores the rest.
+/// A `Clock` frame whose payload starts with these bytes carries a [`Pulse`] instead of a Lamport
+/// clock. The bytes encode the clock value 0, followed by an invalid varint. So an older node reads
+/// a harmless 0, and ignores the rest.
 const PULSE_MARK: [u8; 12] = *b"\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
 
 /// Appends a `Clock` frame that carries a [`Pulse`].

@@ -9,8 +9,9 @@
 
 use crate::protocol::{Effects, Protocol};
 
-/// How many bytes the node may still add to its log in this batch, beyond those reserved for
-/// inputs.
+/// How many more bytes the node may add to its write-ahead log in the current batch of inputs. Disk
+/// space for the inputs themselves is reserved separately. This budget is for the further writes
+/// that they cause, such as those that delete a prefix.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchLogSpaceBudget {
     left: usize,
@@ -24,7 +25,7 @@ impl BatchLogSpaceBudget {
     }
 }
 
-/// The default has no limit, which suits drivers without a disk.
+/// The default budget is unlimited, which suits a node that runs without a real disk.
 impl Default for BatchLogSpaceBudget {
     fn default() -> Self {
         Self::of(u64::MAX)

@@ -6,7 +6,8 @@ use crate::ops::reply::{Header, Reply};
 use crate::ops::trust::Invited;
 use crate::protocol::RequestId;
 
-/// A request that has succeeded in the core, and that the driver has to answer.
+/// A successful request whose reply the daemon or simulator must build, because that needs secrets
+/// or threads, which the protocol core lacks.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Delegated {
@@ -21,13 +22,14 @@ pub struct Delegated {
 pub enum ReplyFacts {
     /// The invitation was stored at this index of the Raft log; 0 if there is no log.
     Invited { invitation: InvitationId, index: u64 },
-    /// The client is permitted to take this backup, and the node's state is fresh enough for it.
+    /// The requested backup may start: the client has the permission, and this node's state is
+    /// recent enough.
     BackupAllowed(Backup),
 }
 
 impl ReplyFacts {
-    /// The fallback reply if the driver builds none: an invitation without a token, or a backup
-    /// without data.
+    /// Builds an empty reply, for use when the daemon or simulator does not build the real one: an
+    /// invitation without a token, or a backup without data.
     pub(crate) fn into_bare_reply(self) -> Reply {
         match self {
             Self::Invited { invitation, index } => {

@@ -18,8 +18,8 @@ use crate::sizes::LISTS_MAX;
 /// limit. Further messages are dropped, as a broken link would drop them.
 const HELD_MAX: usize = 65_536;
 
-/// The most replies with pages of keys that may wait for one sync. A disk that syncs within a
-/// second never reaches this limit.
+/// The maximum number of replies with key listings that may be held back for one disk sync. A disk
+/// that syncs within a second never reaches this limit.
 const PAGES_MAX: usize = 2 * LISTS_MAX;
 
 /// Identifies a group of records that is being synced to the disk. The node creates it, and the
@@ -27,7 +27,8 @@ const PAGES_MAX: usize = 2 * LISTS_MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Group(pub(crate) u64);
 
-/// The part of a node's state that must be durable before an effect leaves.
+/// The part of a node's state that must be on the disk before a message, answer or task may be
+/// delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum DurabilityRequirement {
     #[default]
@@ -36,20 +37,22 @@ pub(crate) enum DurabilityRequirement {
     Identity,
     Raft,
     Causal,
-    /// Both `Identity` and `Causal`, which is all that clients can see. `Raft` is not needed,
-    /// because raft mode shows clients only what a majority has stored.
+    /// Both `Identity` and `Causal` must be on the disk, which covers what an answer can reveal to
+    /// a client. Raft's log need not be, because raft mode shows clients only what a majority has
+    /// stored.
     Visible,
 }
 
-/// What a flush does with unsaved changes.
+/// How `Protocol::flush` saves the changes that are not on the disk yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum FlushSaveMode {
-    /// The changes are saved by [`Effects::commit`], and are durable before the next step.
+    /// [`Effects::commit`] writes and syncs the changes, before the node handles another input.
     #[default]
     Blocking,
-    /// The changes are saved as a new group of records, which is synced in the background.
+    /// The changes are written to the write-ahead log now, and synced in the background.
     Begun,
-    /// The changes are not saved yet, because the previous group of records is still being synced.
+    /// The changes are not written yet, because the previous write to the write-ahead log is still
+    /// being synced.
     Postponed,
 }
 
@@ -62,7 +65,8 @@ pub(crate) enum AwaitedSyncGroup {
 }
 
 impl AwaitedSyncGroup {
-    /// Returns the sync that makes this node's identity and its list of members durable.
+    /// Returns the disk sync after which this node's identity and its list of members are durable;
+    /// `Over` if they already are.
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
             (true, _) => Self::Next,
@@ -81,7 +85,7 @@ pub(crate) struct EffectsAwaitingSync<P: Protocol> {
 struct EffectQueue<P: Protocol> {
     outbox: Outbox<P>,
     delegated: Vec<Delegated>,
-    /// The connections that have answers in this queue.
+    /// The client connections that have answers in this queue, waiting for a disk sync.
     connections: BTreeSet<u64>,
     /// The requests whose answers in this queue are pages of keys.
     pages: BTreeSet<RequestId>,
@@ -108,8 +112,9 @@ impl<P: Protocol> Default for EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectsAwaitingSync<P> {
-    /// Holds back each effect until the sync that `wait` returns for it. Returns all effects that
-    /// may be delivered now.
+    /// Queues the messages, answers and tasks in `effects` until the state that they depend on is
+    /// on the disk. `wait` says which disk sync that takes. Returns all effects that may be
+    /// delivered now.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,
@@ -136,7 +141,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         std::mem::take(self.outbox(AwaitedSyncGroup::Over))
     }
 
-    /// Like [`Self::pass`], for the replies that the driver builds.
+    /// Queues the replies that the daemon has to build until the state that they depend on is on
+    /// the disk. `wait` says which disk sync that takes. Returns those that may be built now.
     pub(crate) fn pass_delegated(
         &mut self,
         delegated: Vec<(DurabilityRequirement, Delegated)>,
@@ -157,7 +163,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
         if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSyncGroup::Over) {
-            // The larger list keeps its memory, which may hold thousands of watch lines.
+            // Append the new answers to the earlier ones, reusing the larger of the two
+            // allocations. It may have space for thousands of watch events.
             let earlier = &mut self.outbox(AwaitedSyncGroup::Over).answers;
             if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
@@ -180,7 +187,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         &mut self.stages[wait as usize].outbox
     }
 
-    /// The latest sync for which any held answer to `connection` waits.
+    /// Returns the disk sync after which no answer to the client `connection` is held back any
+    /// more; `Over` if none is held back now.
     pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSyncGroup {
         let has_answers =
             |wait: &AwaitedSyncGroup| self.stages[*wait as usize].connections.contains(&connection);
@@ -200,8 +208,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         self.stages.swap(AwaitedSyncGroup::Running as usize, AwaitedSyncGroup::Next as usize);
     }
 
-    /// Call this when the running sync has completed: the next `pass` returns the effects that
-    /// waited.
+    /// Call this when the running disk sync has completed. The next call of [`Self::pass`] then
+    /// returns the effects that were held back for that sync.
     pub(crate) fn release(&mut self) {
         let running = &mut self.stages[AwaitedSyncGroup::Running as usize];
         running.connections.clear();
@@ -246,7 +254,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         }
     }
 
-    /// Whether so many answers wait for a sync that watches must not add more.
+    /// Whether so many answers are held back for a disk sync that watches must not queue more
+    /// events.
     pub(crate) fn is_full(&self) -> bool {
         self.stages[AwaitedSyncGroup::Next as usize].outbox.answers.len() > HELD_MAX
             || self.stages[AwaitedSyncGroup::Running as usize].outbox.answers.len() > HELD_MAX
@@ -254,8 +263,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectQueue<P> {
-    /// Registers an answer that is about to be queued. A page of keys beyond `PAGES_MAX` is
-    /// replaced by an `Overloaded` failure.
+    /// Registers an answer that is about to be held back for a disk sync. If it is a key listing
+    /// and `PAGES_MAX` listings are already held, it is replaced by an `Overloaded` failure.
     fn admit(&mut self, request: RequestId, answer: &mut Answer) {
         self.connections.insert(request.connection);
         let Answer::Reply(_, outcome) = answer else { return };

@@ -44,8 +44,8 @@ pub enum Input<M, S> {
     CausalWritten(u64),
     /// A snapshot of this kind could not be written, for lack of disk space.
     SnapshotLacking(Kind),
-    /// A client's connection is writable again, so its watches can continue. The variant keeps this
-    /// name for compatibility.
+    /// A client's connection has room for more output, so its watches can send more events. The
+    /// variant's name is kept for compatibility.
     Room { connection: u64 },
     /// A reading of the wall clock, in milliseconds since the Unix epoch.
     Wall(u64),
@@ -61,8 +61,8 @@ pub enum Input<M, S> {
     Newcomer(Box<Hello>, Option<Ticket>),
     /// A new key pair of this node has been generated and stored. This is its public key.
     KeyMade(PublicKey),
-    /// The answer to this node's request to join. The driver must check its sender: only a refusal
-    /// may come from a non-member.
+    /// The answer to this node's request to join a cluster. Before passing it on, the daemon must
+    /// check that its sender is a member, unless the answer is a refusal.
     Reception(Reception),
     /// A member reports that this node was removed from the cluster.
     Removed,
@@ -72,7 +72,8 @@ pub enum Input<M, S> {
     Retire,
     /// The node stops now, so it must answer all waiting requests.
     Stop,
-    /// A peer that counts as connected has dialled again, so its old link may have ended unnoticed.
+    /// A peer has dialled this node although it still counts as connected. So its previous
+    /// connection may have ended unnoticed.
     Knocked(NodeId),
     /// Progress in forming or joining a cluster by means of a shared cluster secret.
     #[doc(hidden)]
@@ -87,14 +88,16 @@ pub enum Input<M, S> {
     /// A running snapshot transfer to `to` has sent this many bytes so far.
     #[doc(hidden)]
     SnapshotProgress { to: NodeId, bytes: u64 },
-    /// An agent asks to be enrolled, or to renew its enrolment. There is no reply: the driver sees
-    /// the outcome in the state.
+    /// An agent (a daemon that holds no keys) asks to be registered with the cluster, or to renew
+    /// its registration. This input gets no reply: the daemon reads the outcome from the node's
+    /// state.
     #[doc(hidden)]
     Enrol(Box<AgentEnrolRequest>),
     /// The agent that the log entry at `index` enrolled has connected or disconnected.
     #[doc(hidden)]
     AgentLink { index: u64, is_up: bool },
-    /// Nothing listens at this member's address, so the member can't be serving any agents.
+    /// Nothing listens at this member's address. So no agent (a daemon that holds no keys) can
+    /// still be connected to the member.
     #[doc(hidden)]
     PortClosed(NodeId),
     /// Continuous backups still need the changes after this revision; `None` if no backup is
@@ -107,8 +110,8 @@ pub enum Input<M, S> {
 }
 
 impl<M, S> Input<M, S> {
-    /// Converts the input for a nested protocol. Returns `None` for messages and snapshots, whose
-    /// types differ between protocols.
+    /// Converts this input so that a node can pass it to one of the protocols inside it, such as
+    /// Raft. Returns `None` for messages and snapshots, whose types differ between protocols.
     pub fn inward<N, T>(self) -> Option<Input<N, T>> {
         Some(match self {
             Self::Message { .. } | Self::SnapshotReceived(_) => return None,

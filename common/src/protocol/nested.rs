@@ -32,8 +32,9 @@ impl<P: Protocol> Effects<P> {
         (result, inner.changes)
     }
 
-    /// Swaps the lists whose type is the same in all protocols with those of `inner`. Swapping
-    /// before and after a nested step avoids copying them.
+    /// Swaps the lists of answers and events with those of `inner`, the effects of a nested
+    /// protocol. Called before and after that protocol's step, so that it appends to these lists
+    /// without a copy.
     fn swap_shared_lists<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
         swap(&mut self.early.answers, &mut inner.early.answers);
         swap(&mut self.early.events, &mut inner.early.events);

@@ -24,8 +24,9 @@ impl<W> Default for WaitingRequests<W> {
 }
 
 impl<W> WaitingRequests<W> {
-    /// Whether `request` may be added to a table limited to `count_max`. Even a full table takes a
-    /// few requests of each connection, so that greedy clients can't shut out others.
+    /// Whether `request` may wait in this table, which is full at `count_max` requests. A full
+    /// table still accepts up to `ALWAYS_WAITING` requests per connection, so that greedy clients
+    /// can't shut out others.
     pub(crate) fn admits(&self, request: RequestId, count_max: usize) -> bool {
         self.len() < count_max || self.before(request).take(ALWAYS_WAITING).count() < ALWAYS_WAITING
     }

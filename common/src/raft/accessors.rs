@@ -116,8 +116,9 @@ impl Raft {
     pub fn lag_of(&self, member: NodeId) -> Option<u64> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
-        // An observer that another member feeds reports its position only when polled. Assume that
-        // its lag has stayed the same, unless it has left a poll unanswered.
+        // An observer that gets its entries from another member reports its position only when the
+        // leader polls it. Assume that its lag is the same as at the last poll, unless it has left
+        // a poll unanswered.
         if progress.pace == ReplicationPace::Fed
             && !progress.feed.is_silent
             && self.is_connected(member)
@@ -138,7 +139,7 @@ impl Raft {
         self.free_space
     }
 
-    /// The released name of [`Self::free_space`].
+    /// The former name of [`Self::free_space`], kept for compatibility.
     #[doc(hidden)]
     pub fn room(&self) -> FreeSpace {
         self.free_space()

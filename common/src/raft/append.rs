@@ -18,29 +18,34 @@ pub(super) struct PendingAppendAck {
     /// The follower's log matches the leader's up to here. The entries are acknowledged as they
     /// become durable.
     matched: Index,
-    /// The durable position that the leader was last sent. Initially, the durable position when
-    /// this acknowledgement was created.
+    /// The index up to which this node last told the leader that its log is durable. Before the
+    /// first report, it is the durable index at the time when this struct was created.
     reported: Index,
-    /// The outcome of the leader's last message, if the logs did not match.
+    /// The rejection to send to the leader, if its last entries did not match this node's log.
     conflict: Option<Match>,
-    /// Whether to answer even if no more entries are durable, because the leader waits for the
-    /// answer: after a conflict, to confirm reads, or as a sign of life.
+    /// Whether to answer the leader even if no further entries have become durable. The leader
+    /// waits for an answer after a log mismatch, to confirm its leadership for reads, or as a sign
+    /// of life.
     is_urgent: bool,
     /// Whether the leader's last message had no entries.
     is_idle: bool,
 }
 
-/// What a node has done with the entries from its feeder.
+/// What a node has done with the committed entries that its feeder sent. A feeder is a member that
+/// relays the log to non-voters in place of the leader.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum FedOutcome {
-    /// This node votes, so it accepts entries only from the leader.
+    /// The relayed entries were ignored, because this node is a voter, and voters accept entries
+    /// only from the leader.
     Ignored,
-    /// The entries are in the log and committed, as far as the disk had space for them.
+    /// The relayed entries were appended to the log and committed, as far as the disk had space for
+    /// them.
     Committed,
-    /// This node's log lacks the entry that precedes the fed ones.
+    /// The relayed entries were rejected, because this node's log lacks the entry that precedes
+    /// them.
     Gap,
-    /// The entries contradict committed ones. This is not reported, because the leader will find
-    /// the contradiction too.
+    /// The relayed entries contradict entries that this node has committed. No error is reported
+    /// here, because the leader will find the contradiction too.
     Contradiction,
 }
 
@@ -96,8 +101,8 @@ impl Raft {
         if count > 0 {
             self.set_feeder(now, None, effects);
         }
-        // Entries from a feeder are committed, so the leader has them too, and they count as
-        // matched.
+        // If another member relays committed entries to this node, the leader has those entries
+        // too. So report that the logs match at least up to this node's commit index.
         let outcome = match outcome {
             Match::Up(index) if self.feeder().is_some() => Match::Up(index.max(self.commit_index)),
             Match::Up(_) | Match::Conflict { .. } => outcome,
@@ -109,8 +114,9 @@ impl Raft {
         }
     }
 
-    /// The entries after `after` that this node may feed to an observer in one message. They must
-    /// all be committed, because the observer commits whatever it is fed ([rule 9](crate::raft)).
+    /// Returns the entries after the index `after` that this node may relay to an observer in one
+    /// message. Only committed entries are returned, because the observer commits all that is
+    /// relayed to it ([rule 9](crate::raft)).
     pub(super) fn committed_entries_after(&self, after: Index) -> Vec<Entry> {
         let committed = self.commit_index.0.saturating_sub(after.0);
         let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
@@ -132,8 +138,8 @@ impl Raft {
             return FedOutcome::Ignored;
         }
         if fed.term > self.term {
-            // Adopt the feeder's term, so that this node rejects the leader of an earlier term,
-            // whose entries these may replace.
+            // The relayed entries may replace entries from the leader of an earlier term. Adopt the
+            // sender's term, so that this node rejects that leader from now on.
             self.become_follower(now, fed.term, None, effects);
         }
         let traced = self.traced_fed(from, &fed);
@@ -164,8 +170,8 @@ impl Raft {
         let mut at = prev.index;
         let mut entries = entries.into_iter();
         if at < base.index {
-            // The entries up to the log's base are committed, so the sender's are the same. Skip
-            // them.
+            // Skip the received entries that this node has already compacted out of its log. They
+            // were committed, so they can't differ from the sender's.
             let known = usize::try_from(base.index.0 - at.0).unwrap_or(usize::MAX);
             for _ in entries.by_ref().take(known) {}
             at = base.index;

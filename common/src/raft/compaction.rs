@@ -28,20 +28,22 @@ const RETRY_HEARTBEATS_MAX: u32 = 100;
 /// The receiver's disk may stay full for long, and other traffic needs the link.
 const RETRY_DURATION_FACTOR: u32 = 8;
 
-/// To release old log segments, up to this many bytes of entries are written again at the end of
-/// the log. That is cheaper than a snapshot, which may be large.
+/// The most bytes of Raft entries that are copied to the end of the write-ahead log, so that its
+/// old segments can be deleted. Copying is cheaper than the alternative, a snapshot, which may be
+/// large.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 /// The most entries that one batch drops from memory. Dropping so many takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
-/// Voters are divided into this many ranks, so that they take their snapshots at different times.
-/// Each rank counts the applied bytes a tenth higher than the rank below, and so reaches the limit
-/// earlier.
+/// Voters are divided into this many groups, called ranks, so that they take their snapshots at
+/// different times. Each rank above the lowest adds another tenth to its count of applied bytes,
+/// and so reaches the threshold for a snapshot earlier.
 const SNAPSHOT_RANKS: u64 = 4;
 
-/// An estimate of a disk's write rate. If a snapshot is due on all voters at once, each waits until
-/// the rank above has probably written its own, but at most [`RANK_DELAY_MAX`] per rank.
+/// An assumed disk speed, for estimating how long a snapshot takes to write. If a snapshot is due
+/// on all voters at once, they take turns, in groups called ranks. A voter waits this estimated
+/// time for each rank ahead of it, but at most [`RANK_DELAY_MAX`] per rank.
 const WRITTEN_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
 const RANK_DELAY_MAX: Duration = Duration::from_secs(15);
 
@@ -55,8 +57,8 @@ pub(super) struct SnapshotTracker {
     writing: Option<Index>,
     /// The last applied entry at the time when the last attempt to write a snapshot ended.
     pub(super) finished_at: Index,
-    /// The log in memory may be dropped up to here, as soon as no member that is catching up needs
-    /// those entries.
+    /// Log entries up to this index are covered by a snapshot. They are dropped from memory as soon
+    /// as no member needs them to catch up.
     cut: Index,
     /// The approximate size of the last snapshot taken, in bytes.
     pub(super) bytes: u64,
@@ -66,7 +68,9 @@ pub(super) struct SnapshotTracker {
     due_since: Option<Time>,
     /// The size of the commands and configurations that were applied since the last snapshot.
     pub(super) applied_bytes: u64,
-    /// The number of snapshots that causal mode has written since Raft's last snapshot.
+    /// The number of snapshots that causal mode has written since Raft's last snapshot. Both share
+    /// the write-ahead log, so a high count suggests that only Raft's entries keep its old segments
+    /// from being deleted.
     passed: u32,
     sending: BTreeMap<NodeId, SnapshotTransfer>,
 }
@@ -76,8 +80,8 @@ pub(super) struct SnapshotTracker {
 enum SnapshotTransfer {
     /// The transfer has been running since this time. The duration is the pause that preceded it.
     Since(Time, Duration),
-    /// The transfer has failed, and is repeated after this time. The duration is the pause, which
-    /// doubles at the next failure.
+    /// The snapshot transfer has failed, and may be retried from the given `Time` on. The
+    /// `Duration` is the current backoff, which doubles at the next failure.
     NotBefore(Time, Duration),
 }
 
@@ -116,8 +120,9 @@ impl SnapshotTracker {
         self.index >= base
     }
 
-    /// Returns the task that sends the newest snapshot to `to`, unless a transfer is running or has
-    /// just failed. If the snapshot `is_old`, requests a new one instead and returns `None`.
+    /// Returns the task that sends the newest snapshot to the member `to`. Returns `None` if a
+    /// transfer to it is running or has just failed. If the caller finds that snapshot outdated
+    /// (`is_old`), requests a new one instead and returns `None`.
     pub(super) fn begin_sending(
         &mut self,
         now: Time,
@@ -158,8 +163,9 @@ impl Raft {
     pub(crate) fn begin_snapshot(&mut self, now: Time) -> Option<(EntryId, Configuration)> {
         let index = self.last_applied;
         let every = self.config.snapshot_every;
-        // Members take snapshots at different entries: they may share a disk, and a majority should
-        // not be slow at the same time.
+        // Vary the number of entries between snapshots by node id, so that members don't write
+        // theirs at the same time. They may share a disk, and a majority should not be slow at
+        // once.
         let after = every - self.config.node.0 % (every / 4).max(1);
         let behind = index.0 - self.snapshots.index.0;
         let head_start = self.snapshots.applied_bytes / 10 * self.snapshot_rank();
@@ -186,14 +192,16 @@ impl Raft {
         Some((last, self.configurations.at(index).clone()))
     }
 
-    /// This node's rank among the voters. The higher the rank, the earlier it takes its snapshots.
+    /// This node's rank among the voters, which staggers their snapshots. The higher the rank, the
+    /// earlier the node takes its snapshots.
     fn snapshot_rank(&self) -> u64 {
         let position = self.configuration().voters().position(|voter| voter == self.config.node);
         position.unwrap_or(0) as u64 % SNAPSHOT_RANKS
     }
 
-    /// How long a due snapshot waits for the voters of higher ranks. Compacting the history shrinks
-    /// the state, and so makes a snapshot due on all members at once.
+    /// How long this node delays a snapshot that is due, so that the voters ahead of it can write
+    /// theirs first. The delay is needed because compacting the key history makes a snapshot due on
+    /// all members at once, by shrinking the state.
     fn snapshot_delay(&self) -> Duration {
         let ranks = SNAPSHOT_RANKS.min(self.configuration().voters().count() as u64);
         let earlier = ranks.saturating_sub(1 + self.snapshot_rank());
@@ -202,9 +210,9 @@ impl Raft {
         Duration::from_secs(if self.free_space == FreeSpace::Free { earlier * turn } else { 0 })
     }
 
-    /// Whether this node leads, and a snapshot would be smaller than the entries that a member with
-    /// a full disk lacks. That member may have space for the snapshot, and is sent it once the
-    /// leader has dropped those entries.
+    /// Whether this node is the leader, and some member with a full disk lacks entries that are
+    /// larger in total than a new snapshot would be. The snapshot may still fit on that disk. The
+    /// leader sends it once it has dropped those entries from its log.
     fn is_snapshot_smaller_than_lag(&self) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
@@ -239,8 +247,8 @@ impl Raft {
         }
     }
 
-    /// Drops the entries that the snapshot on the disk covers from memory, as far as the log
-    /// exceeds `bytes_kept`.
+    /// Shrinks the log in memory towards `bytes_kept` bytes. Only entries that the snapshot on the
+    /// disk covers are dropped.
     fn release_log(&mut self, bytes_kept: usize) {
         self.snapshots.cut = self.log.base_after_release(self.snapshots.index, bytes_kept);
         self.cut_log(self.snapshots.cut);
@@ -255,9 +263,11 @@ impl Raft {
         }
     }
 
-    /// Drops old entries from memory between snapshots, since the next snapshot may be due only
-    /// when the log is as large as the state. Every node keeps the entries that some member lacks:
-    /// any node may become the leader, and may then have no disk space for a snapshot.
+    /// Drops old log entries from memory without waiting for the next snapshot, which may not be
+    /// due until the log is as large as the state.
+    ///
+    /// Every node keeps the entries that some member still lacks. It may become the leader, and may
+    /// then lack the disk space to write a snapshot for that member.
     pub(super) fn trim_log(&mut self) {
         let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
         let index = self.stored_by_all.min(saved).min(self.saved_commit()).min(self.last_applied);
@@ -276,7 +286,8 @@ impl Raft {
             let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
             let matched = awaited.map(|(_, progress)| progress.match_index());
             self.stored_by_all = matched.fold(self.commit_index, Index::min);
-            // Observers with a feeder learn the index from relayed heartbeats.
+            // Skip the observers that get their heartbeats relayed by another member: those
+            // heartbeats already carry `stored_by_all`.
             let is_direct = |progress: &FollowerProgress| {
                 progress.pace != ReplicationPace::Fed || !self.has_relay()
             };
@@ -291,14 +302,16 @@ impl Raft {
         }
     }
 
-    /// Counts a snapshot that causal mode has written.
+    /// Counts a snapshot that causal mode has written. The count tells Raft when to release old
+    /// segments of the write-ahead log, which the two share.
     pub(super) fn on_causal_written(&mut self) {
         self.snapshots.passed += 1;
     }
 
-    /// Keeps Raft's entries from pinning old segments of the write-ahead log, which it shares with
-    /// causal mode. If few entries follow Raft's snapshot, they are written again at the end of the
-    /// log; this works even without a majority to commit them. Otherwise a snapshot is requested.
+    /// Lets old segments of the write-ahead log be deleted when only Raft's entries still need
+    /// them; causal mode shares that log. If few entries follow Raft's snapshot, they are copied to
+    /// the end of the log, which works even without a majority to commit them. Otherwise a new
+    /// snapshot is requested.
     pub(super) fn release_old_segments(&mut self, effects: &mut Effects) {
         if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
@@ -340,9 +353,8 @@ impl Raft {
                 self.configurations.append(Index(index), *later);
             }
         }
-        // Unsaved entries that the snapshot covers need no saving, since the snapshot is on the
-        // disk. Later entries that were saved already still count as saved: they must never be
-        // missing.
+        // The snapshot is on the disk, so the entries that it covers no longer need saving. Entries
+        // after it keep their status: those that were already saved must never go missing.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
         self.limit_durable_to(end);
@@ -363,9 +375,9 @@ impl Raft {
             Some(_) => self.snapshots.forget(to),
             None => {
                 self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
-                // The member may have disk space only for a smaller snapshot. Take a new one if the
-                // state has shrunk, or if the old one's size is unknown because this process did
-                // not take it.
+                // The transfer may have failed because the snapshot did not fit on the member's
+                // disk. Take a new one if the state has shrunk since. Also take one if the size of
+                // the existing snapshot is unknown (0), because this process did not write it.
                 let old = self.snapshots.bytes;
                 let new = self.machine.saved_bytes;
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;

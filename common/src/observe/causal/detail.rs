@@ -11,23 +11,25 @@ use crate::key::Key;
 /// A list of keys, each with the dots (write ids) of its versions.
 pub type KeyDots = Vec<(Key, Vec<Dot>)>;
 
-/// A trace event of causal mode: an action within a step, or the node's state after the step.
+/// An event of causal mode that only traces record, so that they can be checked against the TLA+
+/// specification. It reports an action of the node, or the resulting state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum CausalDetail {
     /// The state that the node has recovered from its disk at startup.
     Recover {
-        /// The position of the last logged step.
+        /// The write-ahead log position of causal mode's last change.
         position: u64,
         /// The writes that the node has seen.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
-        /// For each writer, its newest write that has been removed from the log.
+        /// For each writing node, the id of its newest write that this node no longer keeps for
+        /// resending to other members.
         behind: Vec<Dot>,
         /// All keys, with their versions.
         held: KeyDots,
-        /// The steps in the last record on the disk.
+        /// The changes that were replayed from causal mode's last record in the write-ahead log.
         last: Vec<Redone>,
     },
     /// The members of the cluster, as far as this node knows.
@@ -37,13 +39,13 @@ pub enum CausalDetail {
         key: Key,
         /// The writes that the client had seen before this read.
         context: Option<Context>,
-        /// The versions that the client gets.
+        /// The ids of the key's versions that the read returns to the client.
         dots: Vec<Dot>,
     },
-    /// A member has acknowledged more writes.
+    /// The member `peer` has acknowledged that it has more writes on its disk.
     HandleAck {
         peer: NodeId,
-        /// All writes that the member has acknowledged.
+        /// A vector clock that covers all writes that `peer` has acknowledged so far.
         clock: VectorClock,
     },
     /// The reply to a client's write, with the members that have the write.
@@ -54,14 +56,18 @@ pub enum CausalDetail {
         /// The members that have the write.
         holders: Vec<NodeId>,
     },
-    /// Writes that all members have were removed from the log.
+    /// Writes that all members have received were dropped from the log that causal mode keeps for
+    /// resending.
     Collect {
-        /// For each writer, its newest write that has been removed from the log.
+        /// For each writing node, the id of its newest write that this node no longer keeps for
+        /// resending to other members.
         behind: Vec<Dot>,
     },
-    /// The log exceeded its size limit, so its oldest writes were removed.
+    /// The log of writes that causal mode keeps for resending has exceeded its size limit, so its
+    /// oldest writes were dropped.
     Trim {
-        /// For each writer, its newest write that has been removed from the log.
+        /// For each writing node, the id of its newest write that this node no longer keeps for
+        /// resending to other members.
         behind: Vec<Dot>,
     },
     /// A state transfer from `donor` has begun. This node has made a copy of its own state, into
@@ -73,49 +79,55 @@ pub enum CausalDetail {
         clock: VectorClock,
         lamport: u64,
     },
-    /// A chunk of a state transfer was merged.
+    /// This node is copying a peer's state, and has merged one more chunk of it.
     MergeStateChunk {
         /// The keys that the chunk has changed, with their versions.
         changed: KeyDots,
     },
-    /// All steps up to `position` are durable on the disk.
+    /// A disk sync has made causal mode's changes durable, up to `position` in the write-ahead log.
     Sync {
-        /// The position of the last durable step.
+        /// The write-ahead log position of causal mode's last durable change.
         position: u64,
     },
-    /// The node's state at the end of a commit.
+    /// The node's state in causal mode, after a batch of inputs has been handled.
     CausalState {
-        /// The position of the last logged step.
+        /// The write-ahead log position of causal mode's last change.
         position: u64,
         /// The writes that the node has seen.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
-        /// For each writer, its newest write that has been removed from the log.
+        /// For each writing node, the id of its newest write that this node no longer keeps for
+        /// resending to other members.
         behind: Vec<Dot>,
         /// The received writes that wait for the writes on which they depend.
         waiting: Vec<Dot>,
-        /// The number of keys.
+        /// The number of keys that the node holds in causal mode.
         keys: u64,
-        /// The keys that may have changed since the last report, with their versions.
+        /// The keys that may have changed since the previous `CausalState` event, with their
+        /// versions.
         held: KeyDots,
     },
-    /// The unsaved steps are handed to the log writer. [`Self::Sync`] follows when they are
-    /// durable.
+    /// Causal mode's unsaved changes are handed to the writer of the write-ahead log, as one
+    /// record. [`Self::Sync`] follows when they are durable.
     SaveRecord {
-        /// The position of the last step in the record.
+        /// The write-ahead log position of the last change in this record.
         position: u64,
     },
-    /// The next `CausalState` event includes steps that are not durable yet.
+    /// The state that the next `CausalState` event reports includes changes that are not on the
+    /// disk yet.
     Unsynced,
-    /// The read of the preceding `SessionRead` event is answered without waiting for the disk.
+    /// The node answers a client's read without waiting for a disk sync. The preceding
+    /// `SessionRead` event describes the read.
     ReadDurable {
         /// The causal context that the client gets with the reply.
         clock: VectorClock,
     },
-    /// The reply of the preceding `Answer` event is sent without waiting for the disk.
+    /// The node replies to a client's write without waiting for another disk sync. The preceding
+    /// `Answer` event describes the reply.
     AnswerDurable {
-        /// The causal context that the client gets with the reply, unless it keeps its own.
+        /// The causal context (the writes seen so far) that the reply carries, unless the client
+        /// keeps the context that it sent.
         clock: VectorClock,
     },
 }
@@ -123,12 +135,13 @@ pub enum CausalDetail {
 /// The details of a client's write that only a trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Made {
-    /// The write's dependencies: what its node has seen since that node's previous write.
+    /// The writes that must be applied before this one: those that the writing node has seen since
+    /// its previous write.
     pub past: Vec<Dot>,
     pub lamport: u64,
     /// Whether the write is a deletion, which adds no version.
     pub deleted: bool,
-    /// How the versions that the write replaces were chosen.
+    /// How the write chose which existing versions of its key to replace.
     pub basis: Basis,
     /// The writes that the client had seen.
     pub context: Option<Context>,
@@ -140,13 +153,15 @@ pub struct Made {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Basis {
-    /// All versions that this node has.
+    /// The write replaces all versions of the key that this node has.
     All,
-    /// The versions that the client has seen.
+    /// The write replaces the versions of the key that the client has seen.
     Context,
-    /// The version that holds this node's share of a counter.
+    /// The write updates a counter, and replaces only the version that holds the sum of this node's
+    /// own increments.
     Share,
-    /// The versions that the operation has selected itself, such as the equal elements of a set.
+    /// The write replaces versions that its operation has selected, such as the equal elements of a
+    /// set.
     Some,
 }
 
@@ -154,15 +169,15 @@ pub enum Basis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Arrival {
-    /// From a client of this node.
+    /// The write came from a client of this node.
     Own,
-    /// From this peer, and applied at once.
+    /// The write came from this peer, and was applied at once.
     From(NodeId),
     /// From a peer, after it was held back for the writes that it depends on.
     Waited,
 }
 
-/// A logged step of causal mode that was replayed from the disk at startup.
+/// A change of causal mode's state that the node has replayed from its write-ahead log at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Redone {
@@ -172,23 +187,24 @@ pub enum Redone {
         key: Key,
         /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// The write's dependencies: what its node had seen since that node's previous write.
+        /// The writes that must be applied before this one: those that the writing node had seen
+        /// since its previous write.
         past: Vec<Dot>,
         lamport: u64,
         /// Whether the write is a deletion, which adds no version.
         deleted: bool,
-        /// The client's request id.
+        /// The id that the client gave to the request which made this write.
         tag: Option<String>,
     },
-    /// A state transfer began.
+    /// The node began to copy a peer's state.
     BeginSync {
         /// The writes that the sender of the state had seen.
         clock: VectorClock,
         lamport: u64,
     },
-    /// A chunk of a state transfer was merged, with these keys and versions.
+    /// The node merged a chunk of a peer's state, with these keys and versions.
     Stage(KeyDots),
-    /// The state transfer ended.
+    /// The node finished copying a peer's state.
     EndSync,
     /// The node began to serve clients.
     Ready,

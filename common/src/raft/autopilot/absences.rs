@@ -23,16 +23,17 @@ use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
 use crate::time::Time;
 
-/// A voter's copy of the absence clocks expires if the leader keeps leading for this many election
-/// timeouts without sending them again.
+/// The leader regularly tells the voters how long each absent member has been away. A voter's copy
+/// of these times expires if the leader keeps leading for this many election timeouts without
+/// sending them again.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// A copy of the absence clocks also expires after this many election timeouts without a leader:
-/// this node may have been cut off while the absent members returned.
+/// A voter's copy of how long each absent member has been away expires after this many election
+/// timeouts without a leader. The voter may have been cut off while those members returned.
 const LEADERLESS_TIMEOUTS: u32 = 60;
 
-/// How long each absent member has been away, as measured by the leader. On other voters, this is a
-/// copy of the leader's clocks.
+/// How long each absent member has been away, which decides when it loses its vote or is removed.
+/// The leader measures these times, and the other voters keep a copy for the next leader.
 #[derive(Debug)]
 pub(in crate::raft) struct AbsenceClocks {
     /// The election timeout.
@@ -40,8 +41,8 @@ pub(in crate::raft) struct AbsenceClocks {
     clocks: BTreeMap<NodeId, MemberAbsence>,
     updated_at: Time,
     sent_at: Time,
-    /// Whether the voters may hold copies that list a member. If so, the leader sends even an empty
-    /// list, to clear those copies.
+    /// Whether the voters' copies of the absence times may still list a member. If so, the leader
+    /// sends its list even when it is empty, to clear those copies.
     has_copies: bool,
 }
 
@@ -57,10 +58,12 @@ pub(in crate::raft) struct AbsentMember {
 /// How long an absent voter keeps its vote.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::raft) struct SeatTimes {
-    /// The time of `--seat-after`, but at least one election timeout.
+    /// How long an absent voter normally keeps its vote: `--seat-after`, but at least one election
+    /// timeout.
     pub(in crate::raft) usual: Duration,
-    /// The time for a voter that has stopped cleanly, or keeps failing. After this time, only an
-    /// observer with a better claim replaces the voter.
+    /// How long an absent voter is sure to keep its vote if it has stopped cleanly, or keeps
+    /// failing. After this time it is replaced, but only by an observer that ranks higher in the
+    /// choice of voters.
     pub(in crate::raft) short: Duration,
 }
 
@@ -111,7 +114,8 @@ impl AbsenceClocks {
         }
     }
 
-    /// Drops the clocks if they have expired, and returns those that a new leader should continue.
+    /// Returns how long each absent member has been away, so that a new leader can continue
+    /// counting from there. If this node's copy of these times is too old, it is dropped first.
     pub(in crate::raft) fn on_new_leader(
         &mut self,
         now: Time,
@@ -125,7 +129,8 @@ impl AbsenceClocks {
         self.listed()
     }
 
-    /// Starts to advance the clocks from `now`, because this node has become the leader.
+    /// Continues to count the members' absence times from `now`. Call this when this node has
+    /// become the leader.
     pub(in crate::raft) fn resume(&mut self, now: Time) {
         self.updated_at = now;
         self.sent_at = now;
@@ -137,7 +142,8 @@ impl AbsenceClocks {
         self.updated_at = now;
     }
 
-    /// On the leader, merges a voter's copy of the clocks, keeping the higher value of each.
+    /// On the leader, merges in the members' absence times that a voter has reported, keeping the
+    /// higher value of each.
     pub(in crate::raft) fn merge(&mut self, listed: Vec<(NodeId, MemberAbsence)>) {
         self.has_copies = true;
         for (node, theirs) in listed {
@@ -148,14 +154,16 @@ impl AbsenceClocks {
         }
     }
 
-    /// On the leader, advances the clocks of the `absent` members, and drops all other clocks.
-    /// Returns the list to send to the voters, if one is due.
+    /// On the leader, adds the elapsed time to the absence times of the `absent` members, and
+    /// forgets the times of all other members. Returns the absence times if they should now be sent
+    /// to the voters.
     pub(in crate::raft) fn advance(
         &mut self,
         now: Time,
         absent: Vec<AbsentMember>,
     ) -> Option<Vec<(NodeId, MemberAbsence)>> {
-        // Limit the step, so that a pause of the leader does not count against the members.
+        // Add at most one election timeout to the absence times, so that a pause of the leader does
+        // not count against the members.
         let passed = now.since(self.updated_at).min(self.timeout);
         let before = std::mem::take(&mut self.clocks);
         for member in absent {
@@ -180,8 +188,9 @@ impl AbsenceClocks {
         (had_copies || self.has_copies).then_some(listed)
     }
 
-    /// Returns the clocks to send to other nodes. It omits connected members that have been idle
-    /// for less than an election timeout, because all members look like that to a new leader.
+    /// Returns the members' absence times, for sending to other nodes. Omits connected members
+    /// whose absence is shorter than an election timeout, because to a new leader all members look
+    /// briefly absent.
     fn listed(&self) -> Vec<(NodeId, MemberAbsence)> {
         let all = self.clocks.iter().map(|(node, absence)| (*node, *absence));
         all.filter(|(_, absence)| !absence.down.is_zero() || absence.idle >= self.timeout).collect()

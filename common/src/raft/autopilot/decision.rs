@@ -10,20 +10,23 @@ use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Reli
 /// The autopilot's conclusions from one node's view of the cluster.
 #[derive(Debug)]
 pub(in crate::raft) struct Decision<'a> {
-    /// The leader's next step; `None` if there is nothing that it can do now.
+    /// The change of voters, members or leader that the leader should make next; `None` if it can
+    /// do nothing now.
     pub(in crate::raft) step: Option<Step>,
-    /// The observers that are to be promoted, the next one first.
+    /// The observers that should be promoted to voters, in the order of their promotion.
     pub(in crate::raft) successors: Vec<NodeId>,
-    /// Whether stopping voters have to keep running until the votes have moved.
+    /// Whether voters that want to shut down must keep running until other members have replaced
+    /// them as voters.
     pub(in crate::raft) delays_stops: bool,
-    /// Why an operator's next planned stop should wait; `None` if the voters are settled.
+    /// Why an operator should wait before stopping another member; `None` if no change of the
+    /// voters is pending.
     pub(in crate::raft) pending: Option<Pending<'a>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::raft) enum Step {
-    /// Have the members store a recent log entry, to prove that their disks work before a vote
-    /// moves.
+    /// Have the members store a recent log entry before the voters are changed. This proves that
+    /// their disks work: an idle disk may hang unnoticed.
     Trial,
     Promote(NodeId),
     Demote(NodeId),
@@ -32,20 +35,21 @@ pub(in crate::raft) enum Step {
     Transfer(Option<NodeId>),
 }
 
-/// Why the voters are not yet the best that the members allow.
+/// Why the set of voters has not settled yet, so that an operator should wait before stopping a
+/// member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Pending<'a> {
-    /// A change of the voters is uncommitted, or there are more voters than seats.
+    /// A change of the voters is not committed yet, or there are more voters than configured.
     Moving,
-    /// A seat is kept for the replacement of the member with this name.
+    /// A voter's place is kept free for the node that will replace the member with this name.
     Reserved(&'a NodeName),
-    /// This observer is still to be promoted.
+    /// This observer should become a voter, but has not been promoted yet.
     ToMove(&'a NodeName),
     FailedRecently {
         voter: &'a NodeName,
         spare: &'a NodeName,
     },
-    /// This voter keeps failing.
+    /// The voter with this name has failed several times recently.
     Flaps(&'a NodeName),
 }
 
@@ -72,15 +76,17 @@ pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
     Decision { step, successors, delays_stops, pending: pending(facts) }
 }
 
-/// The observers that will be promoted once they have caught up and served their probations.
+/// Returns the observers that will become voters once they have caught up with the log, and any
+/// probation (a waiting time after a failure) has ended.
 pub(in crate::raft) fn successors_in_time<'f, 'a>(
     facts: &'f Facts<'a>,
 ) -> impl Iterator<Item = &'f MemberStatus<'a>> {
     wanted_voters(facts, facts.seats, Basis::Future).into_iter().filter(|member| !member.votes())
 }
 
-/// Whether the stopping voters would leave no healthy majority, and moving votes can keep a
-/// majority running (rule 2).
+/// Whether the voters that are shutting down must be replaced first. That is so if they would leave
+/// no majority of healthy voters, and changing the voters can keep a majority running (autopilot
+/// rule 2).
 fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     let is_sound =
         |voter: &MemberStatus<'_>| claim(facts, voter, Basis::Present) <= Claim::Outgoing;
@@ -96,9 +102,10 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     is_move && is_majority(wanted.into_iter(), |member| member.condition < Condition::Stopping)
 }
 
-/// Returns the observer that fills an empty seat, whatever its condition, if no healthy observer
-/// can (rule 5). The planned successor comes first, and then the demoted voter. Returns `None` if
-/// there is no vacancy or no observer, or if no majority would be up after the promotion.
+/// After a demotion has left the cluster a voter short, returns the observer to promote if no
+/// healthy one is available (autopilot rule 5). It prefers the planned successor, and then the
+/// demoted voter, even if they are unhealthy. Returns `None` if no voter is missing, if there is no
+/// observer, or if no majority would be up after the promotion.
 fn fallback_for_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
     let vacancy = facts.vacancy?;
     let fallback = facts.spares().min_by_key(|spare| {
@@ -107,8 +114,9 @@ fn fallback_for_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus
     is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
 
-/// Promotes `best`, the observer with the best claim, if it is healthy and a majority would work
-/// with it; a trial may come first. Otherwise promotes `fallback` (rule 5).
+/// Returns the step that replaces a voter which was already demoted (autopilot rule 5). It promotes
+/// `best`, the highest-ranked observer, if that is healthy and a majority would work with it; a
+/// test of the disks may come first. Otherwise it promotes `fallback`.
 fn fill_vacancy(
     facts: &Facts<'_>,
     fallback: &MemberStatus<'_>,
@@ -118,13 +126,14 @@ fn fill_vacancy(
     sound.and_then(|sound| promote(facts, sound)).unwrap_or(Step::Promote(fallback.node))
 }
 
-/// How many free seats are kept for members that are being replaced (rule 6).
+/// Returns how many voters' places are kept free for new nodes that replace a removed voter of the
+/// same name (autopilot rule 6).
 fn reserved_seats(facts: &Facts<'_>) -> usize {
     facts.reserved.len().min(facts.seats.saturating_sub(facts.voters().count()))
 }
 
-/// Returns the next step that demotes a surplus voter, or gives `successor` a vote (rule 3).
-/// `reserved` is the number of free seats that must stay free.
+/// Returns the next step to demote a surplus voter, or to make the observer `successor` a voter
+/// (autopilot rule 3). `reserved` is the number of voters' places that must stay free.
 fn move_vote(
     facts: &Facts<'_>,
     basis: Basis,
@@ -140,26 +149,27 @@ fn move_vote(
         return promote(facts, successor);
     }
     if let Some(down) = worst_voter(facts, basis).filter(|voter| !voter.works()) {
-        // If the demotion can't commit, wait. Promoting first would leave two voters down if the
-        // successor then stopped.
+        // Demote the voter that is down before promoting its successor, and wait if the demotion
+        // can't commit. In the other order, a stop of the successor would leave two voters down.
         let stays =
             |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
         let can_commit = is_majority(without(facts, down), stays);
         return demote(facts, down, Some(successor)).filter(|_| can_commit);
     }
-    // Promoting first would add a voter, and the reserved seat would then look taken.
+    // Replacing a working voter starts with the promotion, which adds a voter for a while. Wait if
+    // a voter's place is reserved for another node, because that place would then look taken.
     if reserved > 0 { None } else { promote(facts, successor) }
 }
 
-/// Returns the voter to demote first: a voter that is down, else one that is stopping, else the one
-/// with the worst claim.
+/// Returns the voter to demote first: one that is down, else one that is stopping, else the one
+/// that ranks lowest in the choice of voters.
 fn worst_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
     let ranked = rank(facts, facts.voters(), basis).into_iter();
     ranked.max_by_key(|voter| (!voter.works(), voter.condition == Condition::Stopping))
 }
 
-/// Returns the voter to demote when there are more voters than seats. A voter that an operator has
-/// swapped out comes first, if a majority works without it.
+/// Returns the voter to demote when there are more voters than configured. If an operator has asked
+/// to swap out a voter, that one is chosen, provided that a majority works without it.
 fn surplus_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
     let swapped = facts.voters().find(|voter| Some(voter.node) == facts.swapped);
     let swapped = swapped.filter(|voter| is_majority(without(facts, voter), MemberStatus::works));
@@ -184,15 +194,17 @@ fn demote(
     after_trial(facts, without(facts, voter), successor, Step::Demote(voter.node))
 }
 
-/// Returns `step` if the successor and a majority of the `next` voters have stored the trial entry
-/// (rule 4). Otherwise returns [`Step::Trial`], or `None` if the move can't succeed now.
+/// Returns `step`, a promotion or demotion, once the disks have passed a test: `successor` and a
+/// majority of the `next` voters must have stored a recent log entry (autopilot rule 4). Until
+/// then, returns [`Step::Trial`] to run the test, or `None` if the change can't succeed now.
 fn after_trial<'f, 'a: 'f>(
     facts: &Facts<'_>,
     next: impl Iterator<Item = &'f MemberStatus<'a>> + Clone,
     successor: Option<&MemberStatus<'_>>,
     step: Step,
 ) -> Option<Step> {
-    // A leader's full disk has enough reserved space to finish a move, but not to begin one.
+    // If the leader's disk is full, don't bring in a new voter. The disk's reserve is enough to
+    // finish a change of the voters, but not to begin one.
     let is_leader_full = facts.leader().is_some_and(|leader| leader.condition == Condition::Full);
     if is_leader_full && successor.is_some() {
         return None;
@@ -211,8 +223,8 @@ fn remove_absent(facts: &Facts<'_>) -> Option<Step> {
     (!due.is_empty()).then_some(Step::Remove(due))
 }
 
-/// Transfers the leadership to a volunteer in the zone that is configured for leaders, if the
-/// leader is outside that zone (rule 8).
+/// If the leader is outside the zone that is configured for leaders, returns a transfer of the
+/// leadership to a voter in that zone which has offered to lead (autopilot rule 8).
 fn transfer_to_leader_zone(facts: &Facts<'_>) -> Option<Step> {
     let zone = Some(facts.leader_zone?);
     let leader = facts.leader()?;

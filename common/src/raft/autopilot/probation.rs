@@ -19,15 +19,18 @@ use crate::identity::{Incarnation, NodeId};
 use crate::raft::autopilot::status::Reliability;
 use crate::time::Time;
 
-/// The shortest and the longest probation, in election timeouts.
+/// The shortest and the longest probation, in election timeouts. Probation is the time after a
+/// failure during which a member ranks low in the choice of voters.
 pub(in crate::raft) const PROBATION_TIMEOUTS_MIN: u32 = 5;
 const PROBATION_TIMEOUTS_MAX: u32 = 60;
 
-/// A member's failures are remembered for this many election timeouts after its probation ends. A
-/// new failure in that time adds to the count.
+/// A member that has failed ranks low in the choice of voters for a while: its probation. Its
+/// failures are remembered for this many election timeouts after that. A new failure in that time
+/// adds to the count.
 const REMEMBERED_TIMEOUTS: u32 = 60;
 
-/// The highest failure count. It gives the longest probation.
+/// The limit on a member's count of recent failures. At this count, its probation (the time for
+/// which it ranks low in the choice of voters) is longest.
 const FAILURES_MAX: u32 = 5;
 
 const FLAPPING_FAILURES: u32 = 3;
@@ -37,8 +40,8 @@ pub(in crate::raft) struct Probations {
     /// The election timeout.
     timeout: Duration,
     members: BTreeMap<NodeId, MemberHistory>,
-    /// When a link last ended while this node itself seemed cut off. Links that ended before then
-    /// don't count against the peers.
+    /// The last time that this node lost a peer connection while it seemed to be cut off itself.
+    /// Connections lost up to then don't count as failures of the peers.
     cut_off_at: Time,
 }
 
@@ -49,8 +52,9 @@ struct MemberHistory {
     unlinked_at: Option<Time>,
     incarnation: Option<Incarnation>,
     failures: Option<Failures>,
-    /// When the member's last link ended, if the member has restarted without a stop notice and has
-    /// not yet reported its uptime.
+    /// When the connection to the member was lost, if the member then restarted without having
+    /// announced a clean stop. Cleared when the member reports its uptime, which decides whether
+    /// this counts as a failure.
     crashed_at: Option<Time>,
 }
 
@@ -60,8 +64,8 @@ struct MemberHistory {
 #[derive(Debug, Clone, Copy)]
 struct Failures {
     count: u32,
-    /// The age of the last failure at `noted_at`. It is not a `Time`, because the failure may
-    /// precede the start of this node's clock.
+    /// How long before `noted_at` the member last failed. This is not stored as a `Time`, because
+    /// the failure may precede the start of this node's clock.
     age: Duration,
     noted_at: Time,
 }
@@ -69,12 +73,13 @@ struct Failures {
 /// What a new link shows about why the peer was disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Return {
-    /// This node knows no earlier process of the peer.
+    /// The peer has connected for the first time since this node started.
     First,
     Restarted,
     /// The same process is back after losing its link.
     Reconnected,
-    /// The same process is back, and the fault was likely this node's own.
+    /// The peer has reconnected without a restart. The lost connection was likely this node's own
+    /// fault, so it is no failure of the peer.
     Excused,
 }
 
@@ -133,14 +138,15 @@ impl Probations {
         all.map(|(member, failures)| (member, failures.count, failures.age(now))).collect()
     }
 
-    /// The failure count of `member` while it is on probation; otherwise 0.
+    /// Returns how often `member` has failed recently, or 0 if its probation (the waiting time
+    /// after its last failure) is over.
     pub(in crate::raft) fn current_count(&self, now: Time, member: NodeId) -> u32 {
         let failures = self.remembered(now, member).filter(|_| self.is_unreliable(now, member));
         failures.map_or(0, |failures| failures.count)
     }
 
-    /// Records the current state of a connected member, or of this node. A stall counts as a
-    /// failure when it ends.
+    /// Records whether a connected member, or this node, is fit to vote and whether it has stalled.
+    /// When a stall ends, it is counted as a failure of the member.
     pub(in crate::raft) fn on_state(
         &mut self,
         now: Time,
@@ -193,17 +199,19 @@ impl Probations {
         (kind, unlinked_at.unwrap_or(now))
     }
 
-    /// Records that `peer` has restarted without a stop notice. The crash is counted only when
-    /// [`Self::on_uptime`] learns how long ago the restart was.
+    /// Records that `peer` has restarted without having announced a clean stop, so it has probably
+    /// crashed. This counts as a failure only once [`Self::on_uptime`] learns that the restart was
+    /// recent.
     pub(in crate::raft) fn on_crash(&mut self, peer: NodeId, unlinked_at: Time) {
         self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
     }
 
-    /// Counts the crash that [`Self::on_crash`] has recorded, if the peer's `uptime` is short.
-    /// Returns whether it was counted.
+    /// Handles the `uptime` that a peer reports. If the peer seems to have crashed
+    /// ([`Self::on_crash`]) and the uptime is short, counts a failure and returns true.
     ///
-    /// A long uptime means that this node missed the peer's return, and perhaps its stop notice.
-    /// The members that saw the return have already counted any failure.
+    /// A long uptime means that this node was out of touch when the peer restarted, so it may also
+    /// have missed the announcement of a clean stop. The members that saw the restart have already
+    /// counted any failure.
     pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) -> bool {
         let crashed_at = self.members.get_mut(&peer).and_then(|history| history.crashed_at.take());
         let Some(began) = crashed_at.filter(|_| uptime < self.shortest_probation()) else {
@@ -213,8 +221,9 @@ impl Probations {
         true
     }
 
-    /// Counts a failure that started at `began`, and ended `age` ago. If the last known failure is
-    /// dated after `began`, it is taken to be the same failure, and the count does not rise.
+    /// Counts a failure of `member` that started at `began`, and ended `age` ago. If a failure that
+    /// ended after `began` is already recorded, both are taken to be the same failure, and the
+    /// count does not rise.
     pub(in crate::raft) fn count(&mut self, now: Time, member: NodeId, began: Time, age: Duration) {
         let count = match self.remembered(now, member) {
             Some(known) if known.age(now) < now.since(began) => known.count,

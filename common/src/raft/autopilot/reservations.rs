@@ -23,8 +23,9 @@ pub(in crate::raft) struct Reservations {
 }
 
 impl Reservations {
-    /// Returns the names for which a seat is reserved. A reservation expires after `seat_after`,
-    /// and does not count while its name belongs to a voter or a permanent observer.
+    /// Returns the names of the removed voters whose places are kept free for a replacement with
+    /// the same name. A reservation expires after `seat_after`. It is ignored while the name
+    /// belongs to a voter, or to an observer that may never vote.
     pub(in crate::raft) fn names(
         &self,
         now: Time,

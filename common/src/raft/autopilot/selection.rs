@@ -7,32 +7,38 @@ use std::time::Duration;
 
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Reliability, Seat};
 
-/// A member's rank in the choice of voters, from best to worst. It takes precedence over the spread
-/// across zones.
+/// How good a choice a member is as a voter, from best to worst. When voters are chosen, this rank
+/// matters more than spreading them across zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
     Firm,
     Outgoing,
     New,
-    /// A voter that has stopped cleanly, and may be rebooting. Only a healthy observer replaces it.
+    /// The rank of a voter that has stopped cleanly, and may be rebooting. Only a healthy observer
+    /// ranks higher, and so can replace it.
     Stopped,
     Impaired,
     Overdue,
-    /// A member on probation after a failure, with the time that is left of the probation.
+    /// The rank of a member that has failed recently. It holds the time until the member counts as
+    /// reliable again.
     Unreliable(Duration),
-    /// The member runs, but a majority can't count on it. An unfit observer is no candidate.
+    /// The member runs, but can't be relied on as a voter, for example because it is behind or its
+    /// disk is full. An observer with this rank is not a candidate for promotion.
     Unfit,
     Gone,
 }
 
-/// The point of view from which the members' claims to a vote are computed.
+/// The assumptions under which the members are ranked when voters are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Basis {
-    /// A voter keeps its claim until its grace period ends, so that a restart moves no vote.
+    /// An absent voter keeps its rank until its grace period ends, so that a mere restart does not
+    /// change the voters.
     Incumbency,
-    /// Voters get no grace period: they are ranked by their present state, as observers are.
+    /// Voters are ranked by their present state, as observers are. An absent voter gets no grace
+    /// period in which to return.
     Present,
-    /// Like `Incumbency`, but as if the observers had caught up and finished their probations.
+    /// Ranks the observers as if they had caught up and had no recent failures, to predict the
+    /// future voters. The voters are ranked as with `Incumbency`.
     Future,
 }
 
@@ -53,8 +59,8 @@ pub(super) fn claim(facts: &Facts<'_>, member: &MemberStatus<'_>, basis: Basis) 
 
 fn present_claim(member: &MemberStatus<'_>) -> Claim {
     match (member.condition, member.reliability) {
-        // Rank a stopping leader above other stopping voters. Replacing it needs an election, for
-        // which a stop may leave no time.
+        // Among the voters that are stopping, replace the leader last. Replacing it needs an
+        // election, and there may be no time for one before it exits.
         (Condition::Stopping, _) if member.seat == Seat::Leader => Claim::Unfit,
         (Condition::Down | Condition::Stopping, _) => Claim::Gone,
         (Condition::CatchingUp | Condition::Full, _) => Claim::Unfit,
@@ -81,7 +87,7 @@ pub(super) fn candidates<'f, 'a>(
     facts.spares().filter(move |spare| claim(facts, spare, basis) < Claim::Unfit)
 }
 
-/// Returns the members that should vote if there are `seats` votes, the best first.
+/// Returns the up to `seats` members that should be the voters, the best first.
 pub(super) fn wanted_voters<'f, 'a>(
     facts: &'f Facts<'a>,
     seats: usize,
@@ -92,11 +98,12 @@ pub(super) fn wanted_voters<'f, 'a>(
     all
 }
 
-/// Orders members by their claims, the best first.
+/// Orders members by how good a choice they are as voters (their [`Claim`]), the best first.
 ///
-/// Among equal claims, the next member comes from the zone that has the fewest members so far. So
-/// in any prefix of the result, the largest zone is as small as the claims allow. Among equal
-/// zones, the zone that is configured for leaders comes first, and then those with current voters.
+/// Members with equal claims are spread over the zones: the next one comes from the zone that has
+/// the fewest members so far. So however many are taken from the front, the largest zone is as
+/// small as the claims allow. On a tie between zones, the zone that is configured for leaders comes
+/// first, and then zones with current voters.
 pub(super) fn rank<'f, 'a>(
     facts: &Facts<'_>,
     members: impl Iterator<Item = &'f MemberStatus<'a>>,
@@ -121,7 +128,7 @@ pub(super) fn rank<'f, 'a>(
         let is_elsewhere = facts.leader_zone.is_some() && member.zone != facts.leader_zone;
         keyed.push(((claim, *position_in_zone, is_elsewhere), member));
     }
-    // This sort is stable, so the previous sort breaks its ties.
+    // This sort is stable, so members with equal keys keep the order from the first sort above.
     keyed.sort_by_key(|(key, _)| *key);
     keyed.into_iter().map(|(_, member)| member).collect()
 }

@@ -9,8 +9,8 @@ use crate::identity::{NodeId, NodeName};
 pub(in crate::raft) struct MemberStatus<'a> {
     pub(in crate::raft) node: NodeId,
     pub(in crate::raft) name: &'a NodeName,
-    /// The member's zone. All members without one count as a single zone, because they may share
-    /// it.
+    /// The member's zone (failure domain). All members without a zone count as being in the same
+    /// one, because they might fail together.
     pub(in crate::raft) zone: Option<&'a str>,
     pub(in crate::raft) seat: Seat,
     pub(in crate::raft) condition: Condition,
@@ -21,8 +21,8 @@ pub(in crate::raft) struct MemberStatus<'a> {
     pub(in crate::raft) has_passed_trial: bool,
 }
 
-/// Whether a member votes, or may be promoted. Among members with equal claims to a vote, an
-/// earlier variant is preferred.
+/// Whether a member votes, or may be promoted to a voter. If members are otherwise equally good
+/// choices as voters, the one with the earlier variant is preferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Seat {
     Leader,
@@ -37,7 +37,8 @@ pub(in crate::raft) enum Seat {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Condition {
     Sound,
-    /// The member has caught up, but lacks a link to a voter, or is a non-voter with a slow disk.
+    /// The member has caught up with the log, but it is not connected to some voter, or it is a
+    /// non-voter with a slow disk.
     Impaired,
     CatchingUp,
     /// The member's disk has no space for more keys.
@@ -51,10 +52,11 @@ pub(in crate::raft) enum Condition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Reliability {
     Steady,
-    /// The member has only recently become fit to vote, as after a clean restart.
+    /// The member has been healthy and caught up for only a short time, for example after a clean
+    /// restart.
     New,
-    /// The member has failed, and stays on probation for the time `left`. It `flaps` if it has
-    /// failed repeatedly.
+    /// The member has failed recently, and counts as unreliable for the remaining time `left`.
+    /// `flaps` is true if it has failed repeatedly.
     Unreliable {
         left: Duration,
         flaps: bool,
@@ -65,39 +67,42 @@ pub(in crate::raft) enum Reliability {
 /// vote or is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Grace {
-    /// The member is present, or its grace period has not ended.
+    /// The member is present, or has not yet been absent for long enough to lose its vote or be
+    /// removed.
     Running,
     /// A voter has stopped cleanly, and has been down for longer than a restart of its daemon
     /// takes. Its machine may be rebooting.
     Stopped,
-    /// A voter has used up its grace period by failing repeatedly, or by staying behind.
+    /// A voter may now be replaced, because it has failed repeatedly, or has stayed behind the
+    /// leader's log for too long.
     Overdue,
     /// The member has been down or stalled for its whole grace period: `--seat-after` for a voter,
     /// `--forget-after` for a non-voter.
     Over,
 }
 
-/// A seat that is empty because a voter was demoted before its successor was promoted.
+/// A voter's place that is empty for now, because the voter was demoted and its successor has not
+/// been promoted yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) struct Vacancy {
     pub(in crate::raft) demoted: NodeId,
-    /// The observer that passed the trial for the seat, unless it has failed since. Only the leader
-    /// that began the move knows it.
+    /// The observer that was chosen to replace the demoted voter, and has proved that its disk
+    /// works. `None` if it has failed since. Only the leader that began the replacement knows it.
     pub(in crate::raft) successor: Option<NodeId>,
 }
 
-/// The cluster, as this node sees it.
+/// The cluster as this node sees it: the input for the autopilot, which chooses the voters.
 ///
-/// Invariants: the members are in the order of their ids, and at most one leads. Only voters are
-/// `unwilling`, [`Grace::Stopped`] or [`Grace::Overdue`]. There is a `vacancy` only while a seat is
-/// free.
+/// Invariants: `members` is sorted by id, and at most one member leads. Only a voter can be listed
+/// in `unwilling`, or have [`Grace::Stopped`] or [`Grace::Overdue`]. There is a `vacancy` only
+/// while there are fewer voters than `seats`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) members: Vec<MemberStatus<'a>>,
     /// How many members should vote.
     pub(in crate::raft) seats: usize,
     pub(in crate::raft) leader_zone: Option<&'a str>,
-    /// Whether a change of the voters is not committed yet.
+    /// Whether the log has a change of the voters that is not committed yet.
     pub(in crate::raft) is_changing: bool,
     pub(in crate::raft) vacancy: Option<Vacancy>,
     /// The members whose stop this node has confirmed, so that they may exit at any moment.
@@ -108,7 +113,8 @@ pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) swapped: Option<NodeId>,
     /// The names of the members that are being replaced, for each of which a seat is kept free.
     pub(in crate::raft) reserved: Vec<&'a NodeName>,
-    /// A member that has just offered to lead.
+    /// A member that has just offered to take over the leadership, which may then move to the zone
+    /// that is configured for leaders.
     pub(in crate::raft) volunteer: Option<NodeId>,
 }
 

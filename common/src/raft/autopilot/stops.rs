@@ -9,9 +9,10 @@ use crate::time::Time;
 /// How long a node that wants to exit waits for the followers to confirm its stop notice.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest pause between two repetitions of a stop notice that the leader has confirmed. A
-/// leader that does not need the stopping node confirms again at once, so the two would otherwise
-/// exchange messages in a tight loop.
+/// The shortest pause between two repetitions of this node's stop announcement. A stopping node
+/// repeats it to void the leader's confirmation, if it finds that it is still needed. A leader that
+/// disagrees confirms again at once, so without a pause the two would exchange messages in a tight
+/// loop.
 const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -19,13 +20,15 @@ pub(in crate::raft) struct StopNotices {
     /// The nodes that have announced their stop, and have not restarted since. This node may be
     /// among them.
     stopping: BTreeSet<NodeId>,
-    /// The peers whose notices this node has not confirmed yet.
+    /// The peers that have announced their stop, and to which this node has not sent a confirmation
+    /// yet.
     unanswered: BTreeSet<NodeId>,
-    /// The peers that have confirmed this node's notice.
+    /// The peers that have confirmed this node's announcement that it will stop.
     confirmed: BTreeSet<NodeId>,
     /// Since when this node's daemon has been waiting to exit.
     due_since: Option<Time>,
-    /// When this node last gave up a leader's confirmation, by repeating its stop notice.
+    /// When this node last repeated its stop announcement to void the leader's confirmation,
+    /// because it was still needed for a change of the voters.
     returned_at: Option<Time>,
 }
 
@@ -44,12 +47,14 @@ impl StopNotices {
         self.confirmed.contains(&peer)
     }
 
-    /// Whether the followers still have time to confirm this node's notice.
+    /// Whether this stopping node should still wait for the followers to confirm its stop
+    /// announcement. False once it has been waiting to exit for [`CONFIRMATION_TIME_MAX`].
     pub(in crate::raft) fn awaits_followers(&self, now: Time) -> bool {
         self.due_since.is_none_or(|since| now.since(since) < CONFIRMATION_TIME_MAX)
     }
 
-    /// The peers whose notices this node has not confirmed yet.
+    /// Returns the peers that have announced their stop, and to which this node has not sent a
+    /// confirmation yet.
     pub(in crate::raft) fn unanswered(&self) -> Vec<NodeId> {
         self.unanswered.iter().copied().collect()
     }
@@ -73,20 +78,22 @@ impl StopNotices {
         self.unanswered.remove(&peer);
     }
 
-    /// Records that this node has repeated its stop notice on a new link, so that `peer` has to
-    /// confirm it again.
+    /// Records that this node has announced its stop to `peer` again, on a new connection. The
+    /// peer's earlier confirmation no longer counts.
     pub(in crate::raft) fn on_repeated(&mut self, peer: NodeId) {
         self.confirmed.remove(&peer);
     }
 
-    /// Whether `leader` has confirmed this node's stop, and [`RETURN_INTERVAL`] has passed since
-    /// this node last gave up a confirmation.
+    /// Whether this stopping node may void the confirmation of its stop by `leader`, in order to
+    /// keep running for a change of the voters. The leader must have confirmed, and
+    /// [`RETURN_INTERVAL`] must have passed since this node last voided a confirmation.
     pub(in crate::raft) fn can_return_to(&self, now: Time, leader: NodeId) -> bool {
         let has_paused = self.returned_at.is_none_or(|at| now.since(at) >= RETURN_INTERVAL);
         has_paused && self.is_confirmed_by(leader)
     }
 
-    /// Records that this node has given up the confirmation of `leader`, and waits for a new one.
+    /// Records that this stopping node has voided the confirmation of its stop by `leader`, because
+    /// it is still needed for a change of the voters. It now waits for a new confirmation.
     pub(in crate::raft) fn on_returned(&mut self, now: Time, leader: NodeId) {
         self.confirmed.remove(&leader);
         self.returned_at = Some(now);
