@@ -256,8 +256,8 @@ impl<P: Protocol> Effects<P> {
         self.early.events.extend(released);
     }
 
-    /// Answers a request without waiting for this node's disk sync. The answer must stay true even
-    /// if the sync fails, for example because a majority already has the write.
+    /// Answers a request without waiting for this node's disk sync. The answer must stay true
+    /// whatever happens to this node's disk, for example because a majority already has the write.
     pub fn answer_early(&mut self, to: RequestId, answer: Answer) {
         self.early.answers.push((to, answer));
     }

@@ -33,8 +33,8 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// Swaps the lists of answers and events with those of `inner`, the effects of a nested
-    /// protocol. Called before and after that protocol's step, so that it appends to these lists
-    /// without a copy.
+    /// protocol. Call this before and after that protocol's step. It then appends directly to these
+    /// lists, and nothing has to be copied.
     fn swap_shared_lists<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
         swap(&mut self.early.answers, &mut inner.early.answers);
         swap(&mut self.early.events, &mut inner.early.events);

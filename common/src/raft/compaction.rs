@@ -210,9 +210,9 @@ impl Raft {
         Duration::from_secs(if self.free_space == FreeSpace::Free { earlier * turn } else { 0 })
     }
 
-    /// Whether this node is the leader, and some member with a full disk lacks entries that are
-    /// larger in total than a new snapshot would be. The snapshot may still fit on that disk. The
-    /// leader sends it once it has dropped those entries from its log.
+    /// Whether this node is the leader, and a connected member with a full disk lacks entries that
+    /// are larger in total than a new snapshot would be. The snapshot may still fit on that disk.
+    /// The leader sends it after dropping those entries from its own log.
     fn is_snapshot_smaller_than_lag(&self) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;

@@ -126,8 +126,8 @@ pub enum CausalDetail {
     /// The node replies to a client's write without waiting for another disk sync. The preceding
     /// `Answer` event describes the reply.
     AnswerDurable {
-        /// The causal context (the writes seen so far) that the reply carries, unless the client
-        /// keeps the context that it sent.
+        /// The causal context (the writes seen so far) that the reply carries. If the client sent a
+        /// context, the reply normally carries that one instead, with this write added.
         clock: VectorClock,
     },
 }

@@ -61,9 +61,8 @@ pub(in crate::raft) struct SeatTimes {
     /// How long an absent voter normally keeps its vote: `--seat-after`, but at least one election
     /// timeout.
     pub(in crate::raft) usual: Duration,
-    /// How long an absent voter is sure to keep its vote if it has stopped cleanly, or keeps
-    /// failing. After this time it is replaced, but only by an observer that ranks higher in the
-    /// choice of voters.
+    /// The grace period of a voter that has stopped cleanly, or keeps failing. After this time it
+    /// may be replaced, but only by an observer that ranks higher in the choice of voters.
     pub(in crate::raft) short: Duration,
 }
 

@@ -15,7 +15,7 @@ pub(super) enum Claim {
     Outgoing,
     New,
     /// The rank of a voter that has stopped cleanly, and may be rebooting. Only a healthy observer
-    /// ranks higher, and so can replace it.
+    /// can replace such a voter.
     Stopped,
     Impaired,
     Overdue,
