@@ -62,7 +62,7 @@ pub struct Configuration {
     /// The former members, in the order of their removal. A removed id can never rejoin, because an
     /// id belongs to one data directory.
     removed: Vec<NodeId>,
-    /// How many members should vote.
+    /// The number of voters that the cluster should have.
     seats: usize,
     /// The cluster version, which all members support. Nothing of a later version is written or
     /// sent.
@@ -126,8 +126,8 @@ impl Configuration {
             .with_voters_recomputed()
     }
 
-    /// Recomputes `voters` from the members. Also clears the `outgoing` voter once it has been
-    /// demoted, or the cluster no longer has too many voters.
+    /// Rebuilds the cached list of voters. Also clears `outgoing`, the voter that is to be demoted
+    /// next, if it no longer votes or the cluster no longer has too many voters.
     fn with_voters_recomputed(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
         self.voters = voters.collect();
@@ -142,8 +142,8 @@ impl Configuration {
         Self { seats, ..self }
     }
 
-    /// Returns this configuration with another cluster version, as an earlier release would have
-    /// created it.
+    /// Returns this configuration with `version` as its cluster version. Use it to create a cluster
+    /// as an earlier release would have.
     #[must_use]
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
@@ -178,7 +178,8 @@ impl Configuration {
         self.is_voter(node) || self.is_observer(node)
     }
 
-    /// The released name of [`Self::is_voter_or_observer`].
+    /// Whether `node` is a voter or an observer. An alias of [`Self::is_voter_or_observer`], kept
+    /// for programs written against earlier releases.
     #[doc(hidden)]
     pub fn has_place(&self, node: NodeId) -> bool {
         self.is_voter_or_observer(node)
@@ -342,8 +343,8 @@ impl Configuration {
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         for (node, profile) in &changed {
-            // Mark a voter only when its `--observer` flag changes. Otherwise an operator could not
-            // give such an observer a vote.
+            // An operator may have promoted a member that runs with `--observer`. Copying the flag
+            // each time would get that voter demoted again, so copy it only on a change.
             let is_observer = profile.voting.is_observer;
             if self.is_voter(*node) && is_observer != self.profile_of(*node).voting.is_observer {
                 next.members.entry(*node).and_modify(|member| member.is_observer = is_observer);
@@ -379,7 +380,7 @@ impl Configuration {
         next
     }
 
-    /// The voter to demote next, after its replacement has been promoted.
+    /// The voter to demote next, because another member has been promoted to replace it.
     pub(crate) fn outgoing(&self) -> Option<NodeId> {
         self.placement.outgoing
     }
@@ -427,9 +428,11 @@ impl Configurations {
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
 
-    /// The member whose demotion produced the voters of `members`. `None` if the last change of the
-    /// voters or of their target number was no demotion, or if the log no longer has the
-    /// configuration before that change.
+    /// The member that was demoted by the last change of the voters, up to the configuration
+    /// `members`.
+    ///
+    /// `None` if that change was not a demotion, or the target number of voters has changed since.
+    /// Also `None` if the log no longer has the configuration before the change.
     pub(crate) fn last_demoted(&self, members: &Configuration) -> Option<NodeId> {
         let is_same =
             |other: &&Configuration| other.voters == members.voters && other.seats == members.seats;

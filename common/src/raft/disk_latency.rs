@@ -23,20 +23,20 @@ pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 /// voters, whose time includes the network.
 const SLOW_FACTOR: u32 = 4;
 
-/// A leader's disk must be slow for this many election timeouts before the leader hands over:
-/// either in one sync, or in total over at least this many slow syncs in a row.
+/// A leader transfers its leadership once its disk has been slow for this many election timeouts.
+/// That time may pass in one sync, or add up over at least this many consecutive slow syncs.
 const SLOW_TIMEOUTS: u32 = 3;
 
 /// The pause between two attempts at a leadership transfer that is not urgent, in election
 /// timeouts. Each attempt blocks writes, even if it fails.
 pub(super) const RETRY_TIMEOUTS: u32 = 10;
 
-/// The time that a member gets to store an entry, on top of twice its last latency, before the
-/// entry is overdue.
+/// The leader considers a member's acknowledgement of an entry overdue after this time plus twice
+/// the member's last measured latency.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
 
-/// Measures the time from sending an entry until a member has stored it, or from sending a
-/// heartbeat round until its answer. Only one measurement runs at a time.
+/// Measures how long a member takes to acknowledge a log entry or a heartbeat. `T` is the entry's
+/// index or the heartbeat's number. Only one entry or heartbeat is timed at once.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct AckLatency<T = Index> {
     timed: Option<(T, Time)>,
@@ -48,26 +48,28 @@ impl<T: Copy + Ord> AckLatency<T> {
         self.timed.get_or_insert((sent, now));
     }
 
-    /// Records that the member has acknowledged `reached`. Returns the measured time if that ends
-    /// the running measurement.
+    /// Records that the member has acknowledged everything up to `reached`. Returns the latency if
+    /// that includes the entry or heartbeat that is being timed.
     pub(super) fn on_stored(&mut self, now: Time, reached: T) -> Option<Duration> {
         let (_, since) = self.timed.take_if(|(timed, _)| *timed <= reached)?;
         self.last = now.since(since);
         Some(self.last)
     }
 
-    /// The duration of the running measurement so far; zero if none is running.
+    /// How long the timed entry or heartbeat has been unacknowledged; zero if none is being timed.
     fn pending(&self, now: Time) -> Duration {
         self.timed.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }
 
-    /// The last measurement, or the running one if that is already longer.
+    /// The member's current latency: the last measured one, or the time that the pending
+    /// acknowledgement has taken so far if that is longer.
     pub(super) fn at(&self, now: Time) -> Duration {
         self.last.max(self.pending(now))
     }
 }
 
-/// A leader's view of its own disk.
+/// The latency of the leader's own disk syncs. The leader transfers its leadership if they stay
+/// slow.
 #[derive(Debug, Default)]
 pub(super) struct LeaderDiskLatency {
     pub(super) delay: AckLatency,
@@ -77,8 +79,8 @@ pub(super) struct LeaderDiskLatency {
 }
 
 impl Raft {
-    /// At the leader: measures a finished sync, and counts it if it was slow compared to the other
-    /// voters.
+    /// At the leader: records how long its finished disk sync took. Also counts the consecutive
+    /// syncs that were slow compared to the other voters' latency.
     pub(super) fn measure_own_disk(&mut self, now: Time) {
         let majority = self.fast_majority(now);
         let RaftRole::Leader(leader) = &mut self.role else { return };
@@ -110,8 +112,9 @@ impl Raft {
         }
     }
 
-    /// Returns the fastest other voter, and the time that a majority needs to store an entry
-    /// without this leader. `None` if the other working voters with free space are no majority.
+    /// Returns the follower that stores entries fastest, and how long a majority of the voters
+    /// takes to store an entry without this leader. Only working voters with free disk space count;
+    /// `None` if too few of them exist for a majority.
     fn fast_majority(&self, now: Time) -> Option<(NodeId, Duration)> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();

@@ -21,9 +21,9 @@ use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, S
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
-/// The longest election timeout of a stopping node that waits for votes to move while nobody leads,
-/// as after a failed transfer. A daemon has only seconds to stop, however long its configured
-/// timeout is.
+/// Caps the election timeout while this node has no leader and waits to shut down, as after a
+/// failed leadership transfer. The node may need a leader to replace it as a voter, and the daemon
+/// has only seconds to stop.
 const STOPPING_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 
 impl Raft {

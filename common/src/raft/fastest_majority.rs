@@ -16,8 +16,9 @@ use crate::time::Time;
 /// A leader counts as busy once it has sent a member this many messages since the last heartbeat.
 pub(super) const BUSY_MESSAGES: u32 = 8;
 
-/// How long a busy leader holds back entries for members outside its fastest majority. A commit is
-/// delayed by this much if one of the fastest members stalls.
+/// A busy leader sends new entries at once only to the fastest majority of voters. The other
+/// members get them up to this much later. If one of the fastest voters stalls, commits are
+/// therefore delayed by this time.
 pub(super) const HOLD_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Raft {

@@ -27,8 +27,8 @@ use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most bytes of entries in one message. A larger entry is sent alone, and still fits into a
-/// frame.
+/// The most bytes of log entries in one AppendEntries message. A larger entry is sent alone, and
+/// still fits into one network frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
 /// The most bytes of entries in one of the leader's pipelined messages. The limit is low because no
@@ -89,14 +89,15 @@ impl Raft {
         self.check_spaces(now, self.configuration(), |free_space| free_space == FreeSpace::Free)
     }
 
-    /// Whether this node leads, and its own disk or the disks needed for a majority have only their
-    /// reserve left.
+    /// Whether this node leads, and its own disk is full or too many voters' disks are full to
+    /// leave a majority. A disk is full when only its emergency reserve is left.
     pub fn is_any_full(&self, now: Time) -> bool {
         self.check_spaces(now, self.configuration(), |free_space| !free_space.is_full()).is_err()
     }
 
-    /// Whether an entry that stores no new data fits on the disks of this leader and of a majority,
-    /// if necessary into their reserves, with `spare` bytes left afterwards.
+    /// Whether an entry of `entry_bytes` fits on the disks of this leader and of a majority, with
+    /// `spare` bytes left over. The disks' emergency reserves count as space, so use this only for
+    /// entries that add no data, such as deletions.
     pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
         self.check_spaces(now, self.configuration(), |free_space| free_space.takes(bytes)).is_ok()
@@ -156,21 +157,23 @@ impl Raft {
         Err("the leader reports that it, or a majority, is out of space".to_owned())
     }
 
-    /// Whether this node lacks entries because its disk is full.
+    /// Whether this node is behind the leader's commit index and can't catch up, because its disk
+    /// is full.
     pub(crate) fn falls_behind(&self) -> bool {
         self.free_space.is_full() && !self.leads() && self.last_applied < self.leader_commit
     }
 
-    /// The size of the leader's entries that this node last rejected for lack of disk space, or 0
-    /// if its log or term has changed since. The leader would send them again as soon as the disk
-    /// has a little space.
+    /// The size of the entries that this node last rejected because its disk was full; 0 if its log
+    /// or term has changed since. The node needs this much space, because the leader resends the
+    /// entries as soon as any space is free.
     pub(crate) fn lacked_bytes(&self) -> u64 {
         let (term, index, bytes) = self.rejected_entries;
         if term == self.term && index == self.log.last().index.next() { bytes } else { 0 }
     }
 
     /// Whether this node has disk space for a received entry; if so, counts that space as used. A
-    /// full disk uses its reserve only while the leader reports that the cluster has no space.
+    /// full disk may use its emergency reserve for the entry, but only while the leader reports
+    /// that the cluster has no space.
     pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
         let is_taken =
@@ -182,13 +185,15 @@ impl Raft {
     }
 }
 
-/// How much of the reserve an entry of `bytes` uses, assuming that it needs a frame of its own.
+/// The disk space to budget for a log entry of `bytes`, including the overhead of a separate
+/// write-ahead log record.
 pub(super) fn cost(bytes: usize) -> u64 {
     (bytes + FRAME_BYTES) as u64
 }
 
-/// The entries to send to a member next. A member with a full disk gets none, unless the cluster
-/// needs that member for a majority and the entries fit into its reserve.
+/// The entries to send to a member next. A member with a full disk gets none, unless the cluster as
+/// a whole has no space. It then gets those that fit into its disk's emergency reserve, since a
+/// majority may need it.
 pub(super) fn entries_for(
     progress: &FollowerProgress,
     log: &Log,

@@ -40,15 +40,16 @@ use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// The first cluster version with health reports, and with the other messages about members that
-/// lag.
+/// The cluster version that introduced health reports, and the other messages that deal with
+/// lagging members.
 const VERSION: u32 = 3;
 
 /// How often this node's health is reviewed while it can change without any input, as during a
 /// sync.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After an election or a start, healthy members catch up within this time.
+/// The time that a healthy member may take to catch up with the leader after an election or its own
+/// start.
 const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -61,13 +62,14 @@ pub(super) struct HealthMonitor {
     /// Since when this node has been leading without a majority that has caught up.
     no_majority_since: Option<Time>,
     is_over_quota: bool,
-    /// Whether raft mode is still applying committed entries. That counts as progress, however long
-    /// it takes.
+    /// Whether this node is still busy applying committed entries. Its health check counts that as
+    /// progress, however long it takes.
     is_applying: bool,
     blocker: Option<WriteStallCause>,
     impairments: Impairments,
-    /// The configuration for which the missing links were last listed, and whether this node led
-    /// then. `None` if the links have changed since, so that the list must be rebuilt.
+    /// The cache key of the list of members to which this node has no link: the log entry of the
+    /// configuration, and whether this node led. `None` if the links have changed, so that the list
+    /// must be rebuilt.
     links_listed_for: Option<(EntryId, bool)>,
 }
 
@@ -105,7 +107,8 @@ impl HealthMonitor {
 }
 
 impl Raft {
-    /// The progress of this node or of another member, as far as this node knows.
+    /// Whether `member` is caught up, catching up, stalled or down, as far as this node knows.
+    /// `member` may be this node.
     #[doc(hidden)]
     pub fn progress_of(&self, member: NodeId) -> MemberProgress {
         self.report_of(member).progress
@@ -128,8 +131,9 @@ impl Raft {
         self.health.gauge.may_lag(now) || self.free_space.is_full()
     }
 
-    /// Whether this node had been without a leader for more than a moment at the end of its last
-    /// batch. Even if it has a leader now, it can't yet tell what it has missed.
+    /// Whether this node had been without a leader for more than a moment when it last checked its
+    /// health. If so, it may have missed committed entries without knowing, even if it has a leader
+    /// now.
     pub(crate) fn was_leaderless(&self, now: Time) -> bool {
         self.health.gauge.was_leaderless(now)
     }
@@ -138,7 +142,7 @@ impl Raft {
         self.health.gauge.applying()
     }
 
-    /// The number of committed entries that this node knows it has not applied.
+    /// How many entries this node knows to be committed, but has not applied yet.
     pub(crate) fn lacking(&self) -> u64 {
         self.health.gauge.lacking()
     }
@@ -196,8 +200,8 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            // A node that must not be promoted reports that it is catching up, because no leader
-            // promotes such a member.
+            // No leader promotes a member that is catching up. So a node that must not become a
+            // voter never reports that it has caught up.
             let least = if self.avoids_promotion() {
                 MemberProgress::CatchingUp
             } else {
@@ -220,8 +224,8 @@ impl Raft {
     /// Measures and reports this node's progress, at the end of each batch.
     pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
         let led_in = self.leader().map(|_| self.term);
-        // Raft mode normally applies all committed entries within the same step, so they count as
-        // applied unless it has said that it is still busy.
+        // Committed entries are normally applied right away, so count them as applied. The
+        // exception is when the state machine has reported that it is still busy.
         let committed = self.commit_index;
         let applied = if self.health.is_applying { self.last_applied } else { committed };
         if self.health.is_applying {
@@ -325,8 +329,8 @@ impl Raft {
         }
     }
 
-    /// Appends an empty entry, to test which members can store it. The caller has checked that this
-    /// node leads.
+    /// Appends a no-op entry, so that the leader sees which members' disks work before it changes
+    /// the voters. The caller has checked that this node leads.
     pub(crate) fn append_trial(&mut self, effects: &mut Effects) -> Index {
         let entry = Entry { term: self.term, payload: Payload::Noop };
         self.free_space.take(cost(entry.bytes()));

@@ -11,11 +11,11 @@ use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
-/// A transfer's deadline is extended by this many times the target's storage latency. The target
-/// must sync the last entries, and then its own vote.
+/// The deadline of a leadership transfer is extended by this many times the target's latency for
+/// storing an entry. The target needs that time to sync the last entries, and then its own vote.
 const DELAYS_MAX: u32 = 3;
 
-/// A transfer that is under way.
+/// A leadership transfer that is under way.
 #[derive(Debug)]
 pub(super) struct LeaderTransfer {
     target: NodeId,
@@ -73,8 +73,8 @@ impl Raft {
         matches!(&self.role, RaftRole::Leader(leader) if leader.transfer.is_some())
     }
 
-    /// Whether this node is about to stop, and no longer waits for a vote to move or for its peers
-    /// to confirm the stop.
+    /// Whether this node is shutting down and has nothing left to wait for: neither its replacement
+    /// as a voter, nor its peers' confirmation of the shutdown.
     pub(crate) fn is_retiring(&self) -> bool {
         self.is_retiring
     }
@@ -110,7 +110,8 @@ impl Raft {
         })
     }
 
-    /// Sends `TimeoutNow` to the target once it has all entries of this leader (R27).
+    /// Completes the leader's part of a leadership transfer: sends `TimeoutNow` to the target once
+    /// the target has the leader's whole log (R27).
     pub(super) fn hand_over_if_ready(&mut self, effects: &mut Effects) {
         let last = self.log.last().index;
         let term = self.term;
@@ -160,7 +161,8 @@ impl Raft {
         }
     }
 
-    /// Cancels a running transfer to `member`, which has announced that it is stopping too.
+    /// Cancels a running leadership transfer to `member`, which has announced that it is shutting
+    /// down.
     pub(super) fn cancel_transfer_to(&mut self, member: NodeId) {
         if let RaftRole::Leader(leader) = &mut self.role
             && leader.transfer.take_if(|transfer| transfer.target == member).is_some()

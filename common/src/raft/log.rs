@@ -65,7 +65,8 @@ impl Entry {
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     base: EntryId,
-    /// The size of all entries up to the base, which is where the count in `end` continues.
+    /// The total size in bytes of the entries that were dropped from memory. Each entry's running
+    /// total `end` counts on from here.
     start: u64,
     entries: VecDeque<StoredRaftEntry>,
 }
@@ -73,7 +74,8 @@ pub struct Log {
 #[derive(Debug, Clone)]
 struct StoredRaftEntry {
     entry: Entry,
-    /// The size of this entry and all before it, dropped ones included.
+    /// A running total in bytes: the size of this entry and of all earlier ones, including those
+    /// dropped from memory.
     end: u64,
 }
 

@@ -18,8 +18,8 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 
-/// A snapshot can count as old only once the entries applied after it exceed the state's size
-/// divided by this number.
+/// A lagging member waits for a new snapshot if the existing one is too old. That requires the
+/// entries applied since to exceed a fraction of the snapshot's size: 1 divided by this number.
 const OLD_SNAPSHOT_PARTS: u64 = 8;
 
 impl Raft {
@@ -34,8 +34,8 @@ impl Raft {
             .map(|(_, at)| at)
             .collect();
         if let RaftRole::Leader(leader) = &self.role {
-            // A member that is loading a large snapshot receives no entries and so reports a stall.
-            // Keep the entries for it anyway.
+            // Keep entries for the members that advance, and for those that are loading a snapshot.
+            // The latter receive no entries meanwhile, so they may wrongly report a stall.
             let members = leader.progress.iter().filter(|(id, progress)| {
                 advances(**id) || progress.is_taking_snapshot() && self.is_connected(**id)
             });
@@ -49,10 +49,11 @@ impl Raft {
             .min()
     }
 
-    /// The most bytes of entries that are kept for a member: about one and a half snapshots, if
-    /// memory allows. A member that receives only just faster than the cluster writes is one
-    /// snapshot's size behind when the snapshot has arrived. The extra half covers the time to
-    /// write and load the snapshot.
+    /// The most bytes of log entries kept in memory for a member that is catching up: about 1.5
+    /// times the size of a snapshot, if memory allows.
+    ///
+    /// While a slow member receives a snapshot, the cluster may write almost as many bytes of new
+    /// entries. The extra half covers the time to write and load the snapshot.
     fn retained_bytes_max(&self) -> u64 {
         let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);

@@ -20,7 +20,8 @@ use crate::time::Time;
 pub enum NotNow {
     /// This node does not lead.
     Follower,
-    /// The leader has committed no entry of its own term (Ongaro's erratum of 2015).
+    /// The leader has not committed an entry of its own term yet. A membership change before that
+    /// is unsafe (Ongaro's erratum of 2015).
     NothingCommitted,
     /// An earlier change is not committed yet, and only one change at a time is safe (thesis §4.1;
     /// M2).
@@ -95,10 +96,12 @@ impl Raft {
         id
     }
 
-    /// Proposes to ban a node that is not in the configuration, but that other members treat as a
-    /// member. A removed member may have introduced it to a member that had not heard of the
-    /// removal. This can't ban a real member: a leader whose log lacks one is already deposed, and
-    /// can't commit.
+    /// Proposes to ban a node that other members treat as a member, although it is not in the
+    /// configuration. That happens if a removed member has introduced the node to a member that had
+    /// not heard of the removal.
+    ///
+    /// A real member can't be banned by mistake: if this leader's log lacks a member, the leader is
+    /// already deposed and can't commit the ban.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
         if self.configuration().get(node).is_none()
             && self.check_change().is_ok()
@@ -141,9 +144,10 @@ impl Raft {
             && configuration.is_majority(|voter| self.is_working(now, voter))
     }
 
-    /// Whether the demotion of `member` is in the log but not committed. The member gets no entries
-    /// until it is. With the demotion in its log, the member could not be elected, and would refuse
-    /// its vote to all candidates that lack the entry.
+    /// Whether the demotion of `member` is in the log but not committed. Until the commit, the
+    /// leader sends the member no entries, to keep elections possible. If the member had the
+    /// demotion in its log, it could not be elected, and would refuse to vote for any candidate
+    /// without that entry.
     pub(super) fn is_losing_vote(&self, member: NodeId) -> bool {
         !self.configuration().is_voter(member)
             && self.configurations.at(self.commit_index).is_voter(member)
@@ -160,8 +164,8 @@ impl Raft {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
         self.review_placement();
-        // A removed node stops for good when it is notified. So if this node alone is a majority,
-        // `when` delays the notification until the removal is on its disk.
+        // Notify the removed nodes, which then stop for good. The removal must be durable first: if
+        // this node alone is a majority, `when` delays the message until its disk has synced.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
             self.send_if_connected(*node, Message::Removed, when, effects);
         }

@@ -54,7 +54,8 @@ pub enum Message {
     },
     /// The receiver was removed from the cluster.
     Removed,
-    /// The receiver's state at `index` differs from that of a majority.
+    /// Tells the receiver that its replicated state has diverged: after applying the entry `index`,
+    /// its hash differs from that of a majority.
     Diverged {
         /// The log index at which the state hashes differ.
         index: Index,
@@ -65,27 +66,27 @@ pub enum Message {
     /// The leader directs an observer to get its entries from this member, its feeder. The leader
     /// may name itself.
     FeedFrom(NodeId),
-    /// An observer requests from its feeder the committed entries after this index, as soon as
-    /// there are any.
+    /// An observer asks its feeder (the member that relays the log to it) for the committed entries
+    /// after this index. The feeder answers as soon as it has any.
     Hungry(Index),
-    /// A feeder's answer to `Hungry`, with the feeder's term and only committed entries. It has no
-    /// entries if the feeder has dropped them from memory or, from cluster version 2 on, has
-    /// already sent them.
+    /// Committed entries that a member relays to an observer, in answer to `Hungry`. The term is
+    /// the sender's. The list is empty if the sender has dropped the entries from memory or, from
+    /// cluster version 2 on, has already sent them.
     Fed(Append),
     /// The leader's heartbeat, which feeders pass down the tree of observers. From cluster version
     /// 2 on.
     Relayed(Relayed),
-    /// An observer asks its feeder to stop feeding it, and to forget which entries it has sent.
-    /// From cluster version 2 on.
+    /// An observer tells the member that relays the log to it to stop, and to forget which entries
+    /// it has sent. From cluster version 2 on.
     Sated,
-    /// An observer reports to the leader that it gets nothing from this feeder or, with `None`,
-    /// from anybody. From cluster version 2 on.
+    /// An observer reports to the leader that this member, which should relay the log to it, sends
+    /// nothing. `None` means that the observer hears from nobody. From cluster version 2 on.
     Unfed(Option<NodeId>),
     /// The sender's health report. Sent only to peers that support cluster version 3.
     Health(HealthReport),
-    /// The sender offers to take over the leadership, because the leader reaches no majority that
-    /// can store writes or is outside the preferred zone. The sender does reach such a majority.
-    /// Sent only to peers that support cluster version 3.
+    /// The sender offers to become the leader. Either the current leader is outside the preferred
+    /// zone, or it can't reach a majority that can store writes. The sender can reach such a
+    /// majority. Sent only to peers that support cluster version 3.
     Volunteer,
     /// An observer reports to the leader that it has links only to these members, so only they can
     /// feed it. Sent only to peers that support cluster version 3.
@@ -95,10 +96,11 @@ pub enum Message {
     /// How long each absent member has been absent. The leader sends this to the voters, and a
     /// voter to a new leader. From cluster version 3 on.
     Absent(Vec<(NodeId, MemberAbsence)>),
-    /// The sender asks the leader to record its settings in the configuration. From cluster version
-    /// 3 on.
+    /// The sender asks the leader to record the sender's settings, such as its zone, in the
+    /// cluster's configuration. From cluster version 3 on.
     Profile(Profile),
-    /// `Profile` together with the voting settings, which a profile's encoding omits. From cluster
+    /// The sender asks the leader to record the sender's settings in the cluster's configuration.
+    /// Unlike `Profile`, it includes the voting settings, such as `--observer`. From cluster
     /// version 4 on.
     VotingProfile(Profile, VotingSettings),
     /// The answer to `Stopping`. Sent only to peers that support cluster version 4.
@@ -106,8 +108,8 @@ pub enum Message {
     /// How often each of these members has failed recently. Sent only to peers that support cluster
     /// version 4.
     Failures(Vec<(NodeId, u32)>),
-    /// `Failures` with the time since each member's last failure, and the sender's uptime. Sent
-    /// only to peers that support cluster version 5.
+    /// For each listed member: how often it has failed recently, and the time since its last
+    /// failure. `uptime` is the sender's. Sent only to peers that support cluster version 5.
     AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
     /// The health report of a member with a slow disk or missing links. Sent only to peers that
     /// support cluster version 5.
@@ -145,14 +147,15 @@ impl HealthReport {
         Self { progress: MemberProgress::CaughtUp, is_disk_full: false, obstacle: None };
 }
 
-/// The faults of a member that its progress does not show.
+/// The faults that a member can have even while it keeps up with the log: a slow disk, and missing
+/// links to other members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Impairments {
     /// Whether the member's syncs take longer than a second.
     pub(super) is_disk_slow: bool,
-    /// The voters and possible voters to which the member has no link. Only a voter that does not
-    /// lead lists any.
+    /// The voters, and the non-voters that could be promoted, to which the reporting member has no
+    /// connection. Empty unless that member is a voter and does not lead.
     pub(super) unreached: Vec<NodeId>,
 }
 
@@ -161,7 +164,8 @@ pub struct Impairments {
 pub(crate) enum WriteStallCause {
     /// The leader reaches no majority that can store writes.
     NoMajority,
-    /// The majority that can store writes includes a voter which is catching up.
+    /// The leader can't commit writes until a voter has caught up, because no majority can store
+    /// them without that voter.
     CatchUp,
     /// The leader's quota is used up.
     Quota,
@@ -172,7 +176,8 @@ pub(crate) enum WriteStallCause {
 pub struct Relayed {
     /// The leader's term.
     pub term: Term,
-    /// The leader's latest heartbeat round. It identifies this heartbeat, and is not acknowledged.
+    /// The sequence number of the leader's latest heartbeat. Receivers use it only to recognize
+    /// duplicates, and don't acknowledge it.
     pub round: u64,
     /// The leader's commit index.
     pub commit: Index,
@@ -180,7 +185,7 @@ pub struct Relayed {
     pub everywhere: Index,
     /// Whether the cluster has disk space for writes; see [`Append::has_room`].
     pub has_space: bool,
-    /// The time until the leader's next relayed heartbeat.
+    /// The time until the leader next sends a heartbeat for members to relay to observers.
     pub interval_ms: u32,
     /// How many members have passed this heartbeat on.
     pub hops: u8,
@@ -200,9 +205,11 @@ pub struct Append {
     /// The leader's latest heartbeat round, whose acknowledgement confirms reads (thesis §6.4). A
     /// leader never begins the same round twice in a term.
     pub round: u64,
-    /// Whether the cluster has disk space for writes. If not, a member with a full disk still
-    /// stores these entries in its reserve, because the majority needs that member. This field and
-    /// [`Appended::room`] keep their released names, since a field can't have an alias.
+    /// Whether the cluster has disk space for writes. If not, the majority may need a member whose
+    /// disk is full, so that member stores the entries in its disk's emergency reserve.
+    ///
+    /// Don't rename this field or [`Appended::room`]: they are released API, and Rust has no
+    /// aliases for fields.
     pub has_room: bool,
 }
 
@@ -255,8 +262,8 @@ impl Message {
         theirs.is_believable(term)
     }
 
-    /// Whether a correct node could have sent this message: its numbers are within bounds, and the
-    /// terms of its entries are in order.
+    /// Whether this message passes basic sanity checks: its numbers are within bounds, and the
+    /// terms of its entries are in order. Only a faulty node sends a message that fails them.
     pub fn is_plausible(&self) -> bool {
         let id_is_plausible = |id: &EntryId| id.term.0 < NUMBER_MAX && id.index.0 < NUMBER_MAX;
         match self {

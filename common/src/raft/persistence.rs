@@ -15,19 +15,20 @@ use crate::time::Time;
 /// An election waits for slow disks for at most so many additional election timeouts.
 const VOTING_TIMEOUTS_MAX: u32 = 5;
 
-/// The changes since the last frame was handed to the write-ahead log.
+/// The changes of Raft's persistent state that have not been handed to the write-ahead log yet.
 #[derive(Debug, Default)]
 pub(super) struct UnsavedRaftChanges {
-    /// Whether a frame must be written even without new entries, to save the term, vote or commit
-    /// index.
+    /// Whether the term, vote or commit index must be written to the write-ahead log, even if there
+    /// are no new entries.
     pub(super) vote: bool,
     /// The index of the first log entry that must be written; `None` if there is none.
     pub(super) from: Option<Index>,
-    /// The commit index in the last frame.
+    /// The commit index that was last handed to the write-ahead log.
     pub(super) commit_index: Index,
 }
 
-/// The persistent state that every frame contains besides its entries.
+/// Raft's persistent state apart from the log entries. Every Raft record in the write-ahead log
+/// repeats it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HardState {
     pub(super) term: Term,
@@ -35,13 +36,14 @@ pub(super) struct HardState {
     pub(super) commit_index: Index,
 }
 
-/// The frames that are being synced.
+/// The Raft state that is being synced to the write-ahead log on disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RunningSync {
     saved: HardState,
-    /// The last entry in the frames.
+    /// The last log entry that this disk sync covers.
     last: EntryId,
-    /// The last entry in the frames that has not been truncated from the log since.
+    /// The last log entry that this disk sync covers and that has not been truncated from the log
+    /// since the sync began.
     kept: Index,
     since: Time,
 }
@@ -62,8 +64,8 @@ impl Raft {
         self.unsaved.from.map_or(0, |from| self.log.bytes_behind(from.previous()))
     }
 
-    /// The number of entries that the next save will write; `None` if a new term or vote is not
-    /// durable yet.
+    /// The number of log entries that have not been handed to the write-ahead log yet; `None` while
+    /// a new term or vote is not durable.
     pub(crate) fn unsaved_entries(&self) -> Option<u64> {
         let count = |from: Index| self.log.last().index.next().0.saturating_sub(from.0);
         self.is_vote_durable().then(|| self.unsaved.from.map_or(0, count))
@@ -94,7 +96,7 @@ impl Raft {
         self.unsaved.vote = true;
     }
 
-    /// The commit index that is on the disk.
+    /// The commit index that is stored on this node's disk, which may be behind the one in memory.
     pub(crate) fn saved_commit(&self) -> Index {
         self.saved.commit_index
     }
@@ -118,9 +120,12 @@ impl Raft {
         self.is_term_durable() && self.saved.voted_for == self.voted_for
     }
 
-    /// The sync that an effect must wait for if it promises this node's state after a flush.
-    /// `is_postponed` says that the flush has saved nothing. Changes made after the save within a
-    /// flush need no wait, because no effect promises them.
+    /// Which disk sync a message or reply must wait for if it promises that this node's Raft state
+    /// is durable. `is_postponed` means that the flush just now has left the unsaved changes to a
+    /// later one.
+    ///
+    /// Changes that a flush makes after it has saved need no wait, because nothing that it sends
+    /// promises them.
     pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -128,9 +133,9 @@ impl Raft {
         if self.syncing.is_some() { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
     }
 
-    /// Saves the term, vote, commit index and new log entries in one frame, or in several if the
-    /// entries are large. A crash between two frames only loses entries that were not acknowledged
-    /// yet.
+    /// Writes the term, vote, commit index and new log entries to the write-ahead log. Large
+    /// entries are split over several records. A crash between two records loses only entries that
+    /// were not acknowledged yet.
     pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
         self.has_writer = effects.saving != FlushSaveMode::Blocking;
         let last = self.log.last();
@@ -184,9 +189,9 @@ impl Raft {
         self.end_sync(now, effects);
         self.health.on_synced(now);
         effects.release_durable_events();
-        // A vote or a request for votes is sent only after this sync, so the election has only just
-        // begun. Allow time for two such syncs: the other voters may have to finish one, and then
-        // sync their votes.
+        // This node's vote, or its request for votes, could not be sent until this sync ended. So
+        // restart the election timer. Add the time of two syncs, because each other voter may have
+        // to finish a running sync before it syncs its vote.
         if was_voting && self.leader().is_none() && self.standing != Standing::Removed {
             self.restart_election_timer(
                 now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),
@@ -195,11 +200,12 @@ impl Raft {
         self.advance_commit(now, effects, SendTiming::Now);
     }
 
-    /// Marks the frames of the running sync as durable. Spec: Sync.
+    /// Records that the running disk sync has finished, so that the term, vote and entries it
+    /// covers are durable. Spec: Sync.
     fn end_sync(&mut self, now: Time, effects: &mut Effects) {
         let Some(RunningSync { saved, last, kept, .. }) = self.syncing.take() else { return };
         self.saved = saved;
-        // An installed snapshot may already have moved `durable` beyond these frames.
+        // Take the maximum: a snapshot installed during the sync may already cover later entries.
         self.durable = self.durable.max(kept);
         let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });

@@ -33,8 +33,9 @@ use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// A trial entry, which tests the members' disks before a vote moves, is replaced after this time.
-/// A working member stores it within two syncs, each shorter than [`HANG_TIME`].
+/// Before it changes the voters, the leader tests the members' disks by waiting until they store a
+/// log entry. After this time, it picks a newer entry. A working member needs at most two syncs,
+/// each shorter than [`HANG_TIME`].
 const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
 
 /// The state that every member keeps for the autopilot.
@@ -55,7 +56,8 @@ pub(super) struct Steering {
     /// Whether the autopilot must decide again, because its inputs may have changed.
     is_due: bool,
     volunteer: Option<NodeId>,
-    /// The trial entry, which members must store before a vote moves, and when it was chosen.
+    /// The log entry that members must store, to prove that their disks work, before the leader
+    /// changes the voters. Also the time when it was chosen.
     trial: Option<(Index, Time)>,
     /// The commit index, and when it last changed.
     committed: (Index, Time),
@@ -63,7 +65,8 @@ pub(super) struct Steering {
     pub(super) successors: Vec<NodeId>,
     /// The observer for which this leader has last demoted a voter.
     tried_successor: Option<NodeId>,
-    /// Whether stopping voters are waiting for their votes to move to other members.
+    /// Whether some voters are delaying their shutdown until other members have replaced them as
+    /// voters.
     pub(super) is_hurried: bool,
 }
 
@@ -92,14 +95,15 @@ impl Raft {
         self.placement.policy = policy;
     }
 
-    /// A message that says why the next node should not be stopped until a vote has moved; `None`
-    /// if there is no such reason. Any member can answer this.
+    /// A message for the operator that says why no further node should be stopped yet: a change of
+    /// the voters is pending. `None` if none is. Works on any member, not just the leader.
     #[doc(hidden)]
     pub fn pending_vote(&self, now: Time) -> Option<String> {
         decide(&self.facts(now, self.configuration())).pending.map(|pending| pending.to_string())
     }
 
-    /// Whether this leader would promote a member of `zone` if it had these `members`.
+    /// Whether this leader would promote a member of `zone` to voter, if `members` were the
+    /// cluster's configuration.
     pub(crate) fn lacks_voter_in(
         &self,
         now: Time,
@@ -109,9 +113,9 @@ impl Raft {
         successors_in_time(&self.facts(now, members)).any(|successor| successor.zone == zone)
     }
 
-    /// Called when the configuration at `index` is applied. If that removes a voter so that a new
-    /// node can take its name, reserves the vote for that node. `joining_as` lists the nodes that
-    /// have asked to join under a name.
+    /// Called when the configuration at `index` is applied. If it removes a voter so that a new
+    /// node can join under the same name, reserves the vacant voter position for that node.
+    /// `joining_as` returns the nodes that have asked to join under a given name.
     pub(crate) fn reserve_seat(
         &mut self,
         now: Time,
@@ -152,8 +156,9 @@ impl Raft {
         }
     }
 
-    /// Runs the autopilot's decision, and stores its results in the leader's state. Returns a step
-    /// only if the members may change now.
+    /// At the leader: asks the autopilot what to do next about the voters and the leadership, and
+    /// remembers its candidates for promotion. Returns `None` if there is nothing to do, or if the
+    /// membership can't be changed now.
     fn next_step(&mut self, now: Time) -> Option<Step> {
         let facts = self.facts(now, self.configuration());
         let has_vacancy = facts.vacancy.is_some();
@@ -168,9 +173,9 @@ impl Raft {
         step
     }
 
-    /// Chooses the trial entry that members must store before a vote moves: the last entry if that
-    /// is recent, or else a new empty one. Returns `false` if there already is a trial entry, or
-    /// the disks have no space.
+    /// Chooses a log entry that members must store, to prove that their disks work, before the
+    /// leader changes the voters. Uses the last entry if it is recent, or else appends a no-op.
+    /// Returns `false` if an entry is already chosen, or the disks have no space.
     fn begin_trial(&mut self, now: Time, effects: &mut Effects) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let has_space = self.check_reserves(now, self.configuration()).is_ok();
@@ -209,7 +214,8 @@ impl Raft {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let steering = &mut leader.steering;
         steering.tried_successor = steering.successors.first().copied();
-        // The demotion is the trial entry for the seat that it empties.
+        // The demoted voter's replacement must prove that its disk works by storing a recent entry.
+        // Use the demotion's own entry for that.
         steering.trial = Some((self.log.last().index, now));
     }
 

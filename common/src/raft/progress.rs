@@ -36,7 +36,8 @@ pub(super) struct FollowerProgress {
     pub(super) delay: AckLatency,
     /// The leader's heartbeat round when `match_index` last grew.
     pub(super) last_match_round: u64,
-    /// The leader's heartbeat round when the member last confirmed a snapshot.
+    /// The sequence number of the leader's heartbeat when the member last confirmed that it had
+    /// installed a snapshot.
     pub(super) last_snapshot_round: Option<u64>,
     /// The last entry in the snapshot that was last sent to the member.
     snapshot_index: Index,
@@ -118,7 +119,8 @@ impl FollowerProgress {
         self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
     }
 
-    /// The index after which the member needs entries, as far as the leader knows.
+    /// The last log index that the member has, or will have from the snapshot in transit, as far as
+    /// the leader knows. It needs the entries after that.
     pub(super) fn needs_after(&self) -> Index {
         match self.pace {
             ReplicationPace::Snapshot => self.snapshot_index,
@@ -232,8 +234,8 @@ impl FollowerProgress {
         match self.pace {
             ReplicationPace::Probe { .. } if index.next() >= self.next_index => {
                 self.pace = ReplicationPace::Stream;
-                // Continue after the probe's own entries, which may still be waiting for the
-                // member's disk.
+                // The logs match, so start pipelining. Don't resend the entries of the message that
+                // tested the match: the member may just not have synced them yet.
                 self.next_index = self.last_sent().next();
             }
             ReplicationPace::Probe { .. }
@@ -244,8 +246,9 @@ impl FollowerProgress {
         is_new
     }
 
-    /// Records that the match index has grown in the leader's heartbeat `round`. Measures the
-    /// member's receive rate unless it has `reported` that it has caught up.
+    /// Records that the member's match index has grown; `round` is the leader's current heartbeat
+    /// number. Also samples how fast the member receives entries, unless it has `reported` that it
+    /// is caught up.
     pub(super) fn on_advanced(
         &mut self,
         now: Time,
@@ -265,21 +268,22 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether a rejection at `prev` shows that the member has lost entries which it had
-    /// acknowledged. The rejection's `round` distinguishes it from a late copy of an earlier
-    /// rejection.
+    /// Whether the member has lost entries that it had acknowledged, given that it rejected an
+    /// `Append` of the entries after `prev`. A delayed old rejection does not count; it is
+    /// recognized by its heartbeat number `round`.
     pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
         prev <= self.match_index && round > self.last_match_round
     }
 
-    /// Resets the match index after the member has lost entries, and probes from the entry before
-    /// `next`.
+    /// Resets the match index to 0, because the member has lost entries. The leader then searches
+    /// for where the logs match, starting at the entry before `next`.
     pub(super) fn forget_match(&mut self, next: Index) {
         self.match_index = Index(0);
         self.probe(next);
     }
 
-    /// Whether a rejection at `prev` answers a current message, rather than an outdated one.
+    /// Whether the member's rejection of the entries after `prev` is still relevant, rather than a
+    /// late answer to an outdated `Append`.
     pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
         match self.pace {
             ReplicationPace::Probe { .. } => {
@@ -290,9 +294,10 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether an answer in `round` may have been sent before the member installed its last
-    /// snapshot, which is confirmed on another connection. Ignoring such a rejection is safe: if it
-    /// still holds, the next heartbeat is rejected too.
+    /// Whether a rejection with the heartbeat number `round` may predate the member's last snapshot
+    /// installation. The snapshot is confirmed on another connection, so the two can be reordered.
+    /// The caller may safely ignore such a rejection: if it still holds, the next heartbeat is
+    /// rejected too.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
         self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }

@@ -20,17 +20,18 @@ use crate::term::Index;
 /// and they acknowledge its number.
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatRounds {
-    /// The number of the latest round.
+    /// The sequence number of the leader's latest round of heartbeats.
     pub(super) last: u64,
     /// Whether the next flush begins a round even without reads, so that the leader hears from its
     /// members.
     pub(super) is_due: bool,
 }
 
-/// A heartbeat round that confirms a group of reads once a majority has acknowledged it.
+/// A round of heartbeats that checks that this node still leads. Once a majority has acknowledged
+/// it, the linearizable reads that arrived before it may be served.
 #[derive(Debug, Clone, Copy)]
 pub struct Round {
-    /// The round's number, counted from 1 in each term.
+    /// The sequence number of this round of heartbeats, counted from 1 in each term.
     pub number: u64,
     /// The read index: the reads must be answered from a state that includes this entry.
     pub index: Index,
@@ -68,7 +69,8 @@ impl Raft {
         }
     }
 
-    /// The last round that a majority has acknowledged; `None` if this node does not lead.
+    /// The number of the last round of heartbeats that a majority has acknowledged; `None` if this
+    /// node does not lead.
     pub fn confirmed_round(&self) -> Option<u64> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         Some(self.configurations.latest().reached_by_majority(|voter| {

@@ -8,23 +8,25 @@ use crate::ops::status::MemberProgress;
 use crate::raft::{Raft, RaftRole};
 use crate::time::{Time, millis};
 
-/// The rates are averages over at least this time, which evens out syncs and bursts.
+/// A member's receive rate and the cluster's write rate are averaged over at least this time, to
+/// even out disk syncs and bursts.
 const WINDOW: Duration = Duration::from_secs(5);
 
 /// A leader's measurement of one member's receive rate. Samples are taken only when the member
 /// advances, so no window ends while it is stalled or is loading a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct ReceiveRateMeter {
-    /// The first sample of the window: its time, and the bytes received and written.
+    /// The start of the period over which the rates are averaged: its time, the total bytes that
+    /// the member had received, and the total that the cluster had written.
     first: Option<(Time, u64, u64)>,
-    /// The bytes per second that the member received and that the cluster wrote in the last window;
-    /// `None` unless the member fell behind.
+    /// The member's receive rate and the cluster's write rate, in bytes per second, over the last
+    /// measured period; `None` unless the member fell further behind in it.
     outpaced: Option<(u64, u64)>,
 }
 
 impl ReceiveRateMeter {
-    /// Begins a new window, because the next samples count different bytes: those of a snapshot, or
-    /// those of the log after it.
+    /// Restarts the measurement of the member's receive rate. Called when the transfer switches
+    /// between a snapshot and the log, whose byte counts are not comparable.
     pub(super) fn restart_window(&mut self) {
         self.first = None;
     }

@@ -6,8 +6,8 @@ use crate::identity::NodeId;
 use crate::raft::log::{Entry, Log};
 use crate::term::{EntryId, Index, Term};
 
-/// The persistent state that a batch changes (Raft Figure 2). Term, vote and commit index are
-/// always included, so the newest frame is enough to restore them.
+/// One Raft record in the write-ahead log: a change of the persistent state (Raft Figure 2). Term,
+/// vote and commit index are always included, so the newest record is enough to restore them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub term: Term,
@@ -22,22 +22,23 @@ pub struct Record {
 /// A change at the end of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
-    /// The entry that precedes `entries`, which replace everything after it. If the log does not
-    /// have this entry, a snapshot that ends with it has replaced the log.
+    /// The entry that precedes `entries`. On replay, `entries` replace everything after it. If the
+    /// log lacks this entry, the node had installed a snapshot that ends with it, and the old log
+    /// is discarded.
     pub prev: EntryId,
     /// The entries after `prev`.
     pub entries: Vec<Entry>,
 }
 
 impl Record {
-    /// The index of the last entry in the record, or 0 if it has no tail. The record can be deleted
-    /// once a snapshot covers that entry.
+    /// The index of the last log entry in this write-ahead log record, or 0 if the record does not
+    /// change the log. The record can be deleted once a snapshot covers that index.
     pub fn mark(&self) -> u64 {
         self.tail.as_ref().map_or(0, |tail| tail.prev.index.0 + tail.entries.len() as u64)
     }
 
-    /// Returns this record without its entries. A newer frame must repeat the term, vote and commit
-    /// index before this record's frame is deleted.
+    /// Returns a copy with only the term, vote and commit index. These must be written to the
+    /// write-ahead log again before the original record is deleted.
     pub fn without_tail(&self) -> Self {
         let Self { term, voted_for, commit_index, tail: _ } = *self;
         Self { term, voted_for, commit_index, tail: None }

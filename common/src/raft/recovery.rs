@@ -28,7 +28,7 @@ pub enum RecoverError {
          at {snapshot}"
     )]
     Gap {
-        /// The entry before the first one in the log.
+        /// The index just before the first entry that the write-ahead log still has.
         log: u64,
         /// The last entry in the snapshot.
         snapshot: u64,
@@ -41,16 +41,16 @@ pub enum RecoverError {
 /// Invariant: until [`Self::finish`], the member's log has only committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct RaftLogReplay {
-    /// The entries of the records so far that were not passed on to the member. They need not
-    /// continue the member's log: a snapshot may have replaced them, or a later record may fill a
-    /// gap.
+    /// The entries read from the write-ahead log that have not been moved into the [`Raft`] yet.
+    /// They need not continue its log: a snapshot may have replaced them, or a later record may
+    /// fill a gap.
     log: Log,
     commit_index: Index,
     has_records: bool,
 }
 
 impl RaftLogReplay {
-    /// Replays the next record.
+    /// Replays the next record of the write-ahead log during a restart.
     pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
         raft.term = record.term;
         raft.voted_for = record.voted_for;
@@ -61,7 +61,8 @@ impl RaftLogReplay {
         }
     }
 
-    /// Gives the member the entries that are known to be committed.
+    /// Moves the replayed entries that are known to be committed into the log of `raft`, so that
+    /// they can be applied.
     pub(crate) fn pass_committed(&mut self, raft: &mut Raft) {
         let held = raft.log.last();
         let last = self.log.last().index;
@@ -82,7 +83,9 @@ impl RaftLogReplay {
         }
     }
 
-    /// Gives the member the rest of the log, after the last record. See [`Raft::recover`].
+    /// Ends the replay of the write-ahead log by moving the remaining entries into `raft`. Creates
+    /// a new cluster if `bootstraps` is set and there were no records. Fails if entries are missing
+    /// between the snapshot and the log.
     pub(crate) fn finish(mut self, raft: &mut Raft, bootstraps: bool) -> Result<(), RecoverError> {
         let held = raft.log.last();
         if self.log.base().index > held.index {
@@ -136,7 +139,8 @@ impl Raft {
         self.log.release(self.last_applied, self.config.keeping.log_memory_bytes);
     }
 
-    /// Creates a member in the state of its snapshot, before a [`RaftLogReplay`] adds the log.
+    /// Creates the Raft state from a node's snapshot alone, with an empty log. A [`RaftLogReplay`]
+    /// then adds the entries from the write-ahead log.
     pub(crate) fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
@@ -193,8 +197,8 @@ impl Raft {
         self.unsaved.log_from(index);
     }
 
-    /// Treats the whole log as committed. Only for a survivor that recovers a cluster alone, since
-    /// it can't know which of its last entries were acknowledged to clients.
+    /// Treats the whole log as committed. Only for disaster recovery from a single surviving node,
+    /// which can't know which of its last entries were acknowledged to clients.
     pub(crate) fn commit_all(&mut self) {
         self.commit_index = self.log.last().index;
     }

@@ -49,8 +49,9 @@ impl Raft {
             self.become_follower(now, self.term, None, effects);
             return;
         }
-        // An unanswered probe is not sent again, since it may be long and still in flight. If it
-        // was lost, the answer to this heartbeat shows whether the logs match.
+        // Send a heartbeat in the next flush. It also stands in for any lost message that tested
+        // where a member's log matches. Such a message is never resent, since it may be long and
+        // still in flight.
         leader.rounds.is_due = true;
         for progress in leader.progress.values_mut() {
             progress.messages = 0;
@@ -141,8 +142,8 @@ impl Raft {
             && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
             progress.begin_snapshot(self.snapshots.index);
-            // `stored_by_all` may have been computed before this member joined. Lower it, because
-            // the member will need the entries after the snapshot.
+            // The member will need the entries after the snapshot, so they must stay in memory.
+            // `stored_by_all` may be beyond them if it was computed before this member joined.
             self.stored_by_all = self.stored_by_all.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
@@ -212,7 +213,7 @@ impl Raft {
                 }
                 if appended.room.is_full() {
                     // The member's disk is full, so it will also reject the other messages in
-                    // flight.
+                    // flight. Stop pipelining, and continue after its last stored entry.
                     progress.probe(progress.match_index().next());
                 }
                 effects.observe(appended_event(from, &appended, true, index));
@@ -224,8 +225,8 @@ impl Raft {
             Match::Up(_) => {}
             Match::Conflict { prev, hint } => {
                 if progress.has_fallen_back(prev, appended.round) {
-                    // The member's disk was restored to an older state, so it must be sent the lost
-                    // entries again.
+                    // The member has lost entries that it had acknowledged, as when its disk is
+                    // restored from an older copy. Report that, and send the entries again.
                     let acknowledged = progress.match_index().0;
                     effects.observe(Event::FellBack { member: from, acknowledged });
                     let members = self.configurations.latest();
@@ -250,9 +251,9 @@ impl Raft {
         self.hand_over_if_ready(effects);
     }
 
-    /// Commits the entries that a majority has on disk. "Only log entries from the leader's current
-    /// term are committed by counting replicas" (Raft §5.4.2, Figure 8; R2); earlier ones follow by
-    /// Log Matching. Spec: AdvanceCommit.
+    /// Advances the commit index to the last entry that a majority has on disk, if that entry is of
+    /// the current term (Raft §5.4.2, Figure 8; R2). That commits all earlier entries too. Spec:
+    /// AdvanceCommit.
     pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendTiming) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let node = self.config.node;

@@ -12,20 +12,23 @@ use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match, Term};
 use crate::time::Time;
 
-/// A special outcome in `Appended` that only says that the sender is alive and receiving. No log
-/// gets this long, and leaders of every version ignore a match beyond the end of their log. The
-/// sender's real position can't be used, because it would end the leader's probe too early.
+/// A fake match index in `Appended`, which tells the leader that the sender is alive and still
+/// receiving a long message. No log gets this long, and leaders of every version ignore a match
+/// beyond their log.
+///
+/// The real match index can't be sent: it would end the leader's search for where the logs match
+/// too early.
 pub(super) const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
 
-/// A special outcome in `Appended`, with which a node answers [`STILL_RECEIVING`] if it no longer
-/// leads.
+/// A fake match index in `Appended`, which means "I no longer lead". A former leader sends it to a
+/// follower that still reports to it with [`STILL_RECEIVING`].
 const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
 
 impl Raft {
     pub(super) fn on_receiving(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
         if let RaftRole::Leader(leader) = &mut self.role {
-            // The member's answers are queued behind this long message, so its bytes count as an
-            // answer.
+            // A long message from the member is arriving, and its answers to heartbeats are queued
+            // behind it. So count the arriving bytes as a sign of life.
             leader.progress.entry(from).and_modify(|progress| progress.last_heard_at = Some(now));
             return;
         }
@@ -33,7 +36,8 @@ impl Raft {
         if from == leader {
             self.leader_heard_at = now;
         } else if self.has_relay() && self.feeding.is_awaited(from) {
-            // Entries and relayed heartbeats from the feeder may be queued behind these bytes.
+            // A long message is arriving from the member that relays the log to this observer.
+            // Entries and heartbeats may be queued behind it, so restart their timeouts.
             self.relay.restart(now);
         } else {
             return;
@@ -43,8 +47,9 @@ impl Raft {
         self.send_special_outcome(leader, self.term, STILL_RECEIVING, effects);
     }
 
-    /// Handles an `Appended` at a node that does not lead. A former leader answers a sign of life
-    /// with [`NOT_LEADING`], and a follower that gets that answer forgets its leader.
+    /// Handles an `Appended` at a node that does not lead. If the sender reports that it is still
+    /// receiving a long message, this node answers that it no longer leads. If the sender is this
+    /// node's leader and gives that answer, this node stops following it.
     pub(super) fn on_stray_answer(
         &mut self,
         from: NodeId,

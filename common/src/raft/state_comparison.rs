@@ -20,7 +20,7 @@ const CHECKPOINT_EVERY: u64 = 256;
 /// leader skips the comparison until it reports a later checkpoint.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// A summary of the replicated state, which is all that consensus knows of it.
+/// The hash and size of the replicated state machine. Raft knows nothing else about its contents.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Machine {
     /// A hash that is the same for equal states.
@@ -94,9 +94,9 @@ impl Raft {
         self.machine = machine;
     }
 
-    /// The index and state hash that a follower reports to its leader. While entries arrive, this
-    /// is the latest checkpoint, which the leader has recorded too. If the leader `is_idle`, it is
-    /// the current state.
+    /// The log index and state machine hash that a follower reports, so that the leader can detect
+    /// divergence. If the leader `is_idle`, these are the current ones. Otherwise they are from the
+    /// last periodic checkpoint, whose hash the leader has recorded too.
     pub(super) fn checkpoint(&self, is_idle: bool) -> Option<(Index, u64)> {
         if is_idle {
             Some((self.last_applied, self.machine.hash))
@@ -128,8 +128,9 @@ impl Raft {
         let Some(first) = compared.values().filter(|c| !c.agrees).map(|c| c.index).min() else {
             return;
         };
-        // A voter that agrees at or after the first difference also agreed at that index. A voter
-        // that has differed once is assumed to still differ.
+        // Find the voters whose state hash equals the leader's at `first`, the earliest index with
+        // a mismatch. An equal hash at a later index implies that. A voter that has had a mismatch
+        // is assumed to still differ.
         let agrees = |voter| {
             let is_known = compared.get(&voter).is_some_and(|c| c.agrees && c.index >= first);
             voter == node || is_known

@@ -54,8 +54,9 @@ impl Raft {
         });
     }
 
-    /// Prepares the trace event for entries from a feeder, before they are consumed. The returned
-    /// function takes the index up to which they were accepted. `None` if tracing is disabled.
+    /// Prepares the trace event for entries that another member has relayed to this observer. The
+    /// returned closure builds the event from the last index that was accepted. `None` if tracing
+    /// is disabled.
     pub(super) fn traced_fed(
         &self,
         from: NodeId,

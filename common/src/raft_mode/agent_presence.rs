@@ -34,20 +34,22 @@ use crate::time::{Time, millis};
 /// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.
 const SINCE_VERSION: u32 = 4;
 
-/// The minimum time between two reports, so that a fleet that connects at once causes few of them.
+/// The minimum time between two reports to the peers of which agents are connected to this node. So
+/// many agents that connect at once cause few reports.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// After this long without a report, the next peer in turn gets it again, in case it was lost.
+/// If this node has not reported its connected agents for this long, it resends the list to one
+/// peer, in case it was lost. The peers take turns.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
-/// An agent that has just replaced another needs up to this long to connect. Until then, it can't
-/// be replaced itself.
+/// The time that a newly enrolled agent gets to connect. Until then, it can't be replaced by
+/// another agent with the same name.
 const FIRST_LINK_MS_MAX: u64 = 5_000;
 
-/// Which agents are connected to this node and to its peers, and when the others left. An agent is
-/// identified by the index of the log entry that enrolled it.
+/// Tracks which agents are connected to this node and to its peers, and when the disconnected
+/// agents left. An agent is identified by the index of the log entry that enrolled it.
 ///
-/// Invariant: no count in `own` is 0.
+/// Invariant: `own` lists only agents with at least one connection.
 #[derive(Debug, Default)]
 pub(super) struct AgentPresence {
     /// The number of links from each agent to this node. An agent may reconnect before its old link
@@ -57,8 +59,8 @@ pub(super) struct AgentPresence {
     of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
     /// When each agent last disconnected from any member.
     left_at: BTreeMap<u64, Time>,
-    /// Maps each agent whose member has become unreachable to that member, which may still serve
-    /// it.
+    /// Maps an agent to the member that it was connected to when that member became unreachable.
+    /// The agent may still be connected there.
     cut_off: BTreeMap<u64, NodeId>,
     /// The peers that have not been sent this node's current list of agents.
     outdated: BTreeSet<NodeId>,
@@ -93,8 +95,9 @@ impl AgentPresence {
         self.outdated.remove(&peer);
     }
 
-    /// Marks the agents of a disconnected peer as gone. Call this when the peer can't be serving
-    /// them unnoticed: it has stopped, or it has reconnected and will send a new report.
+    /// Marks the agents that were last connected to `peer` as disconnected. Call this only when
+    /// `peer` can't still be serving them unnoticed: it has stopped, or it has reconnected and will
+    /// report its agents again.
     pub(super) fn on_peer_ended(&mut self, now: Time, peer: NodeId) {
         let of_peer = self.cut_off.iter().filter(|(_, member)| **member == peer);
         for agent in of_peer.map(|(agent, _)| *agent).collect::<Vec<_>>() {
@@ -116,7 +119,8 @@ impl AgentPresence {
         self.leader_since = now;
     }
 
-    /// When the next report is due; `None` if all peers have the current list of agents.
+    /// When this node must next send its peers the list of agents connected to it; `None` if all
+    /// peers have the current list.
     pub(super) fn deadline(&self) -> Option<Time> {
         (!self.outdated.is_empty()).then(|| self.reported_at + REPORT_PAUSE)
     }
@@ -133,8 +137,8 @@ impl AgentPresence {
         Some((std::mem::take(&mut self.outdated), self.own.keys().copied().collect()))
     }
 
-    /// Forgets the departures of agents that are no longer enrolled, once departures outnumber the
-    /// enrolled agents two to one.
+    /// Frees the disconnection records of agents that are no longer enrolled. To amortize the scan,
+    /// does nothing until there are over twice as many records as enrolled agents.
     pub(super) fn forget_former(&mut self, agents: &Agents) {
         if self.left_at.len() > 2 * agents.indexes().len() {
             let enrolled: BTreeSet<_> = agents.indexes().collect();
@@ -169,8 +173,8 @@ pub(super) struct AgentPresenceView<'a> {
 }
 
 impl AgentPresenceView<'_> {
-    /// Returns the index of the agent that has the requested name and may be replaced, because it
-    /// has been away for at least `after_ms`.
+    /// Finds an existing agent that the enrolling agent may replace: one with the same name that
+    /// has been disconnected for at least `after_ms`. Returns the log index of its enrolment.
     pub(super) fn absent_namesake(
         &self,
         request: &AgentEnrolRequest,
@@ -186,8 +190,8 @@ impl AgentPresenceView<'_> {
         (is_absent && self.raft.version() >= SINCE_VERSION).then_some(namesake.index)
     }
 
-    /// Counts the connected and the absent agents. Returns `None` if there are no agents, or if a
-    /// connected peer is too old to report its agents.
+    /// Counts the cluster's connected and disconnected agents. Returns `None` if there are no
+    /// agents, or if a connected peer runs a release that does not report its agents.
     pub(super) fn count(&self) -> Option<AgentCounts> {
         let reported = self.presence.of_peers.values().flatten().flatten();
         let linked: BTreeSet<_> = self.presence.own.keys().chain(reported).collect();

@@ -15,10 +15,11 @@ pub struct BackgroundJob(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
 #[derive(Debug)]
 pub(super) struct BackgroundJobResultSlot<T>(Arc<Mutex<Option<T>>>);
 
-/// The background jobs that the driver has not collected yet.
+/// The background jobs that the daemon or simulator has not yet taken to run.
 #[derive(Debug, Default)]
 pub(super) struct BackgroundJobQueue {
-    /// The cost above which work becomes a job; `None` if the driver has never asked for jobs.
+    /// Work that visits more keys than this becomes a background job. `None` if the daemon or
+    /// simulator has never asked for jobs, so that all work runs inline.
     cost_max: Option<u64>,
     waiting: Vec<BackgroundJob>,
 }
@@ -44,7 +45,8 @@ impl<T> BackgroundJobResultSlot<T> {
 }
 
 impl BackgroundJobQueue {
-    /// The most work that a step should do inline, measured in keys visited.
+    /// The most keys that an operation may visit on the event loop. More expensive work becomes a
+    /// background job.
     pub(super) fn cost_max(&self) -> u64 {
         self.cost_max.unwrap_or(u64::MAX)
     }
@@ -62,7 +64,8 @@ impl BackgroundJobQueue {
         handle
     }
 
-    /// Drops `garbage` in a job, if the driver runs jobs: it may own a million allocations.
+    /// Drops `garbage` in a background job, because freeing up to a million allocations would block
+    /// the event loop. Drops it at once if jobs are not in use.
     pub(super) fn discard(&mut self, garbage: impl Send + Sync + 'static) {
         if self.cost_max.is_some() {
             self.begin(|| drop(garbage));

@@ -72,7 +72,8 @@ pub(super) struct ClientRequests {
 }
 
 impl ClientRequests {
-    /// `random` selects the range of numbers for forwarded requests.
+    /// Creates an empty set of requests. `random` seeds the ids of messages forwarded to the
+    /// leader, so that they differ from those used before a restart.
     pub(super) fn new(random: u64) -> Self {
         Self {
             requests: PendingRequests::default(),
@@ -111,8 +112,9 @@ impl ClientRequests {
         replica.check_version(&call.request)?;
         let timeout = call.timeout.unwrap_or(timeout::default_for(&call.request));
         let lock = lock_waiters::claim_of(&call.request);
-        // The cluster forgets a request id after `REMEMBERED`, so a later retry could apply the
-        // write twice. A lock claim needs no such limit, because repeating it is harmless.
+        // The cluster deduplicates a write by its request id only for `REMEMBERED`. Cap the timeout
+        // at that, or a late retry could apply the write twice. Lock requests need no cap, because
+        // repeating one is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
@@ -150,9 +152,9 @@ impl ClientRequests {
         Ok(!matches!(freshness, ReadFreshness::Session(_)))
     }
 
-    /// Forwards a request to the leader, or queues it if it can't be sent yet. If this node is the
-    /// leader, returns the work for the caller to execute. `holds_writes` means that this leader is
-    /// busy, and accepts no writes except renewals.
+    /// Forwards a client's request to the leader, or queues it if it can't be sent yet. If this
+    /// node is the leader, returns the work for the caller to execute. `holds_writes` means that
+    /// this leader is delaying all writes except renewals, such as those of leases.
     pub(super) fn route(
         &mut self,
         id: RequestId,
@@ -245,8 +247,8 @@ impl ClientRequests {
         self.requests.wake();
     }
 
-    /// The bytes that the request would add to this leader's log. Returns 0 if it is not a write,
-    /// or has to wait because of `holds_writes`.
+    /// The bytes that the request would add to this leader's log now; 0 if it is not a write. Also
+    /// 0 if it must wait because the leader is delaying writes (`holds_writes`).
     pub(super) fn log_bytes(&self, id: RequestId, holds_writes: bool, replica: &Replica) -> usize {
         let pending =
             self.requests.get(id).filter(|write| !holds_writes || write.may_overtake(replica));
@@ -284,14 +286,16 @@ impl ClientRequests {
         self.forwarding.awaited()
     }
 
-    /// Handles the leader's answer to message number `ask`, for each request in that message.
+    /// Handles the leader's answer to a forwarded message, whose id is `ask`. Applies the `outcome`
+    /// to each client request that the message was sent for.
     pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut RaftResponder<'_>) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
         }
     }
 
-    /// Acts on the leader's outcome for a request. The leader may be this node.
+    /// Handles the leader's answer to a client request: replies to the client, or lets the request
+    /// wait or retry. Also used when this node is the leader.
     pub(super) fn on_outcome(
         &mut self,
         id: RequestId,
@@ -339,8 +343,8 @@ impl ClientRequests {
     /// Queues a request for another attempt, because the node that got it no longer leads and has
     /// not executed it.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // The request's term will have no other leader. So retry at once only if this node has
-        // moved on to another term.
+        // A term has only one leader, and that leader has just returned the request. So retry at
+        // once only if this node is already in a later term.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }
@@ -375,7 +379,8 @@ impl ClientRequests {
         self.grants.on_decided(decisions);
     }
 
-    /// Answers the reads and lock claims that have waited for the entries that were just applied.
+    /// After entries were applied: answers the reads that waited for them, and the lock requests
+    /// that they granted or ended.
     pub(super) fn on_applied(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for decision in self.grants.take_decisions() {
@@ -401,9 +406,9 @@ impl ClientRequests {
         }
     }
 
-    /// Keeps lock requests from hanging while this node lacks committed entries. It asks the leader
-    /// about the waiting claims. If this node can't apply entries at all, the reads that wait for a
-    /// lock's next holder fail.
+    /// Keeps lock requests from hanging while this node lags, and so would see a grant late. Asks
+    /// the leader whether the waiting requests were granted. If this node can't apply entries at
+    /// all, also fails the reads that wait for a lock's next holder.
     pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
@@ -414,8 +419,8 @@ impl ClientRequests {
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // This leader can't be polled: it is too old or not connected. Fail the claims, so that
-            // their clients repeat them and learn of a grant that way.
+            // The leader is disconnected, or its release is too old to be asked about locks. Fail
+            // the waiting lock requests: their clients then retry, and so learn of any grant.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_attempt(id, out.replica().cannot_apply(), out);
             }
@@ -479,8 +484,8 @@ impl ClientRequests {
         out: &mut RaftResponder<'_>,
     ) {
         match outcome {
-            // `late` delays the reply until the commit index is on disk, so that this node still
-            // knows the change after a restart.
+            // For changes of key modes or access rules, `late` delays the reply until the commit
+            // index is on disk. So this node still applies the change after a restart.
             Outcome::ModeSet => self.read_back(id, StateQuery::ModesSet(None), &mut out.late()),
             Outcome::RulesSet => self.read_back(id, StateQuery::RulesSet, &mut out.late()),
             Outcome::ModeAwaited { change } => {
@@ -514,8 +519,9 @@ impl ClientRequests {
         }
     }
 
-    /// Turns an applied change of modes or access rules into a read. So the reply waits until this
-    /// node has applied the change too, and the change holds for the client's next request.
+    /// Delays the reply to a change of key modes or access rules until this node has applied it
+    /// too, by turning the request into a linearizable read. So the change is in effect for the
+    /// client's next request.
     fn read_back(&mut self, id: RequestId, query: StateQuery, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_none() {
             return;
@@ -557,7 +563,8 @@ impl ClientRequests {
         let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
         match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
             Ok(()) => self.executor.read(id, query, pending.form, header, out),
-            // This read completes a change of modes or rules, which may have been applied.
+            // This read is the last step of a write that changes key modes or access rules. The
+            // write may have taken effect, so report an unknown outcome.
             Err(failure) if pending.may_be_applied() => {
                 out.answer(id, header, Err(Failure { applied: Some(Applied::Unknown), ..failure }));
             }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId};
 
-/// An upper bound on the encoded size of one member's id and profile. It also bounds the other
-/// fields of [`VoterPlacement`] together.
+/// An upper bound on the encoded size of one member's id and profile (settings such as its zone).
+/// The fields of [`VoterPlacement`] other than the profiles also fit into this size together.
 pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
 
 /// An upper bound on the encoded size of one member's id and voting settings.
@@ -22,7 +22,7 @@ pub(super) struct VoterPlacement {
     /// The profiles that differ from the default.
     pub(super) profiles: BTreeMap<NodeId, Profile>,
     pub(super) leader_zone: Option<String>,
-    /// The voter to demote next, after its replacement has been promoted.
+    /// The voter to demote next, because another member has been promoted to replace it.
     pub(super) outgoing: Option<NodeId>,
 }
 
@@ -41,11 +41,12 @@ impl VoterPlacement {
     }
 }
 
-/// The last field of an encoded configuration: its version, and the placement unless that is empty.
+/// The last field of an encoded Raft configuration: the cluster version, followed by the settings
+/// for choosing voters ([`VoterPlacement`]) unless those are empty.
 ///
-/// The encoding is positional, and more data follows a configuration. So one bit of the version
-/// says whether a placement follows, and another whether voting settings follow the placement. If
-/// neither bit is set, the bytes are the same as in earlier cluster versions.
+/// The encoding has no field names and more data follows, so a decoder must be told which parts are
+/// present. One bit of the version announces the `VoterPlacement`, and another the members' voting
+/// settings after it. With neither bit set, the bytes are the same as in earlier cluster versions.
 pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
@@ -109,8 +110,8 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                // JSON may omit a member's default profile. A binary message must not, because it
-                // would grow when it is encoded again.
+                // The binary encoder writes a profile for each member with voting settings. Reject
+                // input without one, since it would grow when encoded again. JSON may omit it.
                 if self.is_binary && !placement.profiles.contains_key(&node) {
                     return Err(missing("profile"));
                 }

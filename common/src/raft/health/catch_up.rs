@@ -33,11 +33,12 @@ const BLOCKED_MIN: Duration = Duration::from_millis(500);
 /// A healthy node stores and applies an entry within this time.
 const HEALTHY_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// After the process was paused, it reads the old messages that have queued up in its sockets
-/// within this time.
+/// The time that a process needs after a pause (such as a suspension) to read the messages queued
+/// in its sockets. Heartbeats read within this time may be old.
 const BACKLOG_READ_TIME: Duration = Duration::from_millis(400);
 
-/// A node's position at the end of a batch.
+/// How far a node has stored and applied the Raft log, and the state of its disk. The health check
+/// takes one sample after each batch of events.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ApplyProgressSample {
     /// The term of the leader, if one is known.
@@ -56,19 +57,22 @@ pub(super) struct ApplyProgressSample {
 pub(crate) enum ApplyStatus {
     #[default]
     Advancing,
-    /// The node's disk is full or slow and holds up committed entries, so its state is out of date.
+    /// The node can't apply committed entries because its disk is full or slow, so its data is out
+    /// of date.
     Blocked,
-    /// The node has applied no entry for so long that its clients should not wait.
+    /// The node has been unable to apply committed entries for so long that waiting client requests
+    /// should fail.
     Stuck,
 }
 
-/// How close a node is to its leader. The phases are ordered, and a node is ready to serve from
-/// `Lagging` on.
+/// How far a node has caught up with its leader, from worst to best. A node in phase `Lagging` or
+/// better is ready to serve clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowerCatchUpPhase {
     #[default]
     Started,
-    /// The node was stuck, paused or without a leader, and has not caught up since.
+    /// The node was unable to apply entries, was suspended or had no leader. It has not caught up
+    /// with the leader since.
     Returning,
     Lagging,
     CaughtUp,
@@ -79,13 +83,16 @@ pub(super) struct FollowerLagGauge {
     phase: FollowerCatchUpPhase,
     applying: ApplyStatus,
     is_stalled: bool,
-    /// The term of the latest leader, and the highest commit index that it has sent. The last one
-    /// received may be lower, because a heartbeat can overtake older entries.
+    /// The latest leader's term, and the highest commit index received from that leader. The
+    /// maximum is kept because messages can arrive out of order: a heartbeat can overtake older
+    /// entries.
     committed: (Term, Index),
     applied: Index,
-    /// The running lag measurement: the entry that the node must reach, and the start time.
+    /// The running measurement of this node's lag: the commit index when it began, and its start
+    /// time. It ends when the node has stored and applied that entry.
     round: Option<(Index, Time)>,
-    /// Since when the node has lacked committed entries without receiving any.
+    /// When the node began to wait for committed entries that it lacks. Reset whenever entries
+    /// arrive or are applied.
     starved_since: Option<Time>,
     leaderless_since: Option<Time>,
     /// When the process resumed after a long pause, if that was recently.
@@ -115,13 +122,13 @@ impl FollowerLagGauge {
         self.applying
     }
 
-    /// The number of committed entries that the node knows it has not applied.
+    /// How many entries the node knows to be committed, but has not applied yet.
     pub(super) fn lacking(&self) -> u64 {
         self.committed.1.0.saturating_sub(self.applied.0)
     }
 
-    /// Whether the last sync took so long that the disk counts as hung until another sync is
-    /// faster.
+    /// Whether the last disk sync took [`HANG_TIME`] or longer. The disk then counts as hung until
+    /// a later sync is faster.
     pub(super) fn has_hung(&self) -> bool {
         self.last_sync >= HANG_TIME
     }
@@ -147,7 +154,8 @@ impl FollowerLagGauge {
         elapsed(now, self.leaderless_since) >= HEALTHY_DELAY_MAX
     }
 
-    /// Whether the node's progress can change merely because time passes.
+    /// Whether the node's health (caught up, catching up or stalled) can change without any event,
+    /// so that a timer must check it again.
     pub(super) fn is_running(&self) -> bool {
         self.round.is_some()
             || self.is_stalled
@@ -169,8 +177,8 @@ impl FollowerLagGauge {
         self.synced_at = now;
     }
 
-    /// Records that a long message or a snapshot is arriving. That counts as progress only if the
-    /// disk is neither full nor late with a sync.
+    /// Records that a long message or a snapshot is arriving, so that the node does not count as
+    /// stalled meanwhile. Has no effect if the disk is full or a sync is unusually slow.
     pub(super) fn on_receiving(&mut self, now: Time, is_disk_full: bool) {
         if !is_disk_full && !self.is_sync_late(now) {
             self.starved_since = None;
@@ -188,8 +196,9 @@ impl FollowerLagGauge {
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
         self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
-        // Just after a pause, heartbeats are old and don't prove that the node is up to date. If
-        // the leader is lost soon after, the link has really ended during the pause.
+        // Heartbeats read just after the process was suspended are old, so they don't prove that
+        // the node is up to date. And if the leader is lost soon after, the connection has in fact
+        // ended during the suspension.
         let was_away = self
             .resumed
             .is_some_and(|at| now.since(at) < BACKLOG_READ_TIME || sample.led_in.is_none());
@@ -210,8 +219,8 @@ impl FollowerLagGauge {
             self.starved_since = None;
         }
         let is_sync_late = self.is_sync_late(now);
-        // Without a leader, even a healthy node receives nothing, so only a fault of its disk
-        // counts then.
+        // Decide whether the node is waiting in vain for committed entries. Without a leader even a
+        // healthy node receives none, so the wait then counts only if the disk is full or slow.
         let is_starved =
             self.lacking() > 0 && (sample.led_in.is_some() || sample.is_disk_full || is_sync_late);
         self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
@@ -229,19 +238,21 @@ impl FollowerLagGauge {
     fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
         let position = sample.applied.min(sample.stored);
         let committed = self.committed.1;
-        // If the node had lost its leader, the entries that it lacks may have been committed right
-        // then, so the round begins at that time.
+        // Measure the lag from the moment when the node lost its leader, if it did. The entries
+        // that it lacks may have been committed as early as that.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));
-        // Allow for two syncs: an entry waits for the running sync, and then for its own.
+        // Don't count the time of two disk syncs as lag: even on a healthy node, an entry waits for
+        // the running sync and then for its own.
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
-        // A new leader knows the commit index only when an entry of its term is committed (Raft
-        // §8).
+        // A new leader's commit index may be outdated until it commits an entry of its term (Raft
+        // §8). So a node that has just started is not caught up before it applies such an entry.
         let is_known = self.phase > FollowerCatchUpPhase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= CAUGHT_UP_LAG_MAX) {
             self.phase = FollowerCatchUpPhase::CaughtUp;
         } else if self.phase == FollowerCatchUpPhase::Returning && sample.applied >= committed {
-            // The node has applied everything, so its clients need not wait for its disk.
+            // All committed entries are applied, though not all are on disk yet. That is enough to
+            // serve clients, which the phase `Lagging` allows.
             self.phase = FollowerCatchUpPhase::Lagging;
         } else if lag >= LAG_MAX {
             self.phase = self.phase.min(FollowerCatchUpPhase::Lagging);
@@ -251,7 +262,7 @@ impl FollowerLagGauge {
         }
     }
 
-    /// Whether the running sync takes much longer than the last one.
+    /// Whether the disk sync in progress has already taken much longer than the previous sync.
     fn is_sync_late(&self, now: Time) -> bool {
         elapsed(now, self.syncing_since) >= (self.last_sync * 3).clamp(BLOCKED_MIN, HANG_TIME)
     }

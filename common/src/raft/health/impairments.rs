@@ -16,8 +16,8 @@ use crate::raft::health::catch_up::HANG_TIME;
 use crate::raft::message::Impairments;
 use crate::time::Time;
 
-/// A disk counts as slow if a sync takes longer than this. A stop that waits for a vote to move can
-/// afford to lose this much time.
+/// A disk counts as slow if a sync takes longer than this. A shorter delay is tolerable even for a
+/// voter that waits to be replaced before it shuts down.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// An idle node with a slow disk syncs again after this time, to see whether the disk is still
@@ -65,8 +65,8 @@ impl Raft {
         self.impairments_of(member).is_some_and(|impairments| impairments.is_disk_slow)
     }
 
-    /// Whether this node is stalled, or its sync has taken half of [`HANG_TIME`]. A node with a
-    /// hung disk loses its links at about that time.
+    /// Whether this node's disk may be hanging: the node is stalled, or a sync has taken half of
+    /// [`HANG_TIME`]. A hung disk makes the node lose its connections at about that time.
     pub(in crate::raft) fn may_hang(&self, now: Time) -> bool {
         self.health.gauge.progress() == MemberProgress::Stalled
             || self.health.gauge.sync_time(now) >= HANG_TIME / 2

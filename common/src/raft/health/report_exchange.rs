@@ -12,14 +12,16 @@ use crate::ops::status::MemberProgress;
 use crate::raft::message::{HealthReport, Impairments};
 use crate::time::Time;
 
-/// The interval at which a report of a problem is repeated, per member of the cluster. Scaling it
-/// with the cluster's size bounds a node's message rate.
+/// An unhealthy node repeats its health report at this interval times the number of members. Each
+/// report goes to all peers, so the scaling bounds the node's message rate.
 const REPEAT_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// Smaller clusters repeat reports as if they had this many members.
+/// The interval for repeating health reports grows with the number of members. Smaller clusters use
+/// the interval for this many members.
 const MEMBERS_MIN: u32 = 10;
 
-/// A report expires once this many repetitions are missing. By then, a silent link has been closed.
+/// A peer's report that it is unhealthy expires once this many repetitions of it have failed to
+/// arrive. A dead connection would have been closed by then.
 const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
@@ -27,9 +29,9 @@ pub(super) struct HealthReportExchange {
     /// The connected peers that support health reports, each with the newest cluster version that
     /// it supports.
     peers: BTreeMap<NodeId, u32>,
-    /// The peers that have not been sent a report yet.
+    /// The newly connected peers that have not been sent this node's health report yet.
     new: Vec<NodeId>,
-    /// The last report that was sent to all peers.
+    /// The health report that this node last sent to all peers.
     sent: Option<DatedReport>,
     /// The reports of the peers that have a problem.
     received: BTreeMap<NodeId, DatedReport>,
@@ -39,7 +41,7 @@ pub(super) struct HealthReportExchange {
 struct DatedReport {
     report: HealthReport,
     impairments: Impairments,
-    /// When the report was sent or received.
+    /// When the health report was sent or received.
     at: Time,
 }
 
@@ -93,21 +95,23 @@ impl HealthReportExchange {
         self.received.get(&peer).map(|dated| &dated.impairments)
     }
 
-    /// Whether a report has to be repeated, or can expire.
+    /// Whether a timer is needed: to repeat this node's report that it is unhealthy, or to expire
+    /// such a report from a peer.
     pub(super) fn is_running(&self) -> bool {
         let is_bad = self.sent.as_ref().is_some_and(DatedReport::is_bad);
         is_bad && !self.peers.is_empty() || !self.received.is_empty()
     }
 
-    /// Drops the expired reports, and returns their senders.
+    /// Drops the health reports that peers have stopped repeating, and returns those peers.
     pub(super) fn expire(&mut self, now: Time, members: usize) -> Vec<NodeId> {
         let lifetime = repeat_interval(members) * REPEATS_MISSED_MAX;
         let expired = self.received.extract_if(.., |_, dated| now.since(dated.at) >= lifetime);
         expired.map(|(peer, _)| peer).collect()
     }
 
-    /// Returns the peers to which this node's `own` report must be sent now, and records it as
-    /// sent.
+    /// Returns the peers that must be sent this node's health report `own` now, and records it as
+    /// sent. These are all peers if the report has changed or must be repeated, and otherwise the
+    /// newly connected ones.
     pub(super) fn due(
         &mut self,
         now: Time,

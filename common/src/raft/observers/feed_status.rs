@@ -8,21 +8,26 @@ use crate::raft::disk_latency::AckLatency;
 use crate::term::Index;
 use crate::time::Time;
 
-/// For this many election timeouts after a member has lagged, it feeds no observers. For the same
-/// time, the leader itself feeds an observer that was stuck, which means that it lagged and made no
-/// progress for an election timeout.
+/// The length of two penalties, in election timeouts:
+///
+/// - A member that has lagged does not relay the log to observers for this long.
+/// - An observer that has lagged without any progress for an election timeout gets its entries
+///   straight from the leader for this long.
 const PROBATION_TIMEOUTS: u32 = 20;
 
-/// For this many election timeouts, an observer is not assigned a feeder that has failed it.
+/// If a member has failed to relay the log to an observer, the leader does not pair the two again
+/// for this many election timeouts.
 const AVOIDED_TIMEOUTS: u32 = 60;
 
 /// If this many feeders have failed an observer, the fault is probably the observer's own, and the
 /// leader feeds it.
 const AVOIDED_MAX: usize = 3;
 
-/// A feeder's link counts as congested if its answers to the leader keep arriving at least this
-/// much later than usual. They must also be [`CONGESTED_FACTOR`] times as late as its observer's. A
-/// router's full queue delays packets for longer than this.
+/// The link of a member that relays the log to an observer counts as congested if the member keeps
+/// answering the leader at least this much later than usual. A router's full queue adds more delay
+/// than this.
+///
+/// The extra delay must also be [`CONGESTED_FACTOR`] times the observer's extra delay.
 const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
 const CONGESTED_FACTOR: u32 = 4;
 
@@ -32,40 +37,44 @@ const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ObserverFeedStatus {
-    /// The member that feeds this one; `None` if the leader does.
+    /// The member that relays the log to this one; `None` if the leader sends it directly.
     pub(in crate::raft) feeder: Option<NodeId>,
-    /// Whether the leader polls the member for its position at the next heartbeat.
+    /// Whether the leader must ask this observer for its match index at the next heartbeat.
     pub(in crate::raft) is_poll_due: bool,
-    /// Whether the member has yet to answer a poll.
+    /// Whether the leader has asked this observer for its match index, and has no answer yet.
     pub(in crate::raft) is_polled: bool,
-    /// Whether the member was polled again before it had answered the previous poll.
+    /// Whether this observer had not answered the leader's previous poll (an empty `Append`) when
+    /// the next one was sent.
     pub(in crate::raft) is_silent: bool,
     /// The number of entries that the member lacked at its last answer.
     pub(in crate::raft) lag: u64,
-    /// While the member lags: its match index, and since when it has stayed there with its current
-    /// feeder.
+    /// Detects a stuck member: its match index, and since when that has not advanced with the
+    /// current source of entries. `None` unless the member lags.
     lagging: Option<(Index, Time)>,
     lags_until: Time,
     stuck_until: Time,
     avoided: Vec<NodeId>,
     avoided_until: Time,
-    /// The members that this one has links to; `None` unless it has reported a missing link.
+    /// The members to which this observer is connected, and which could therefore relay the log to
+    /// it. `None` unless it has reported a missing connection.
     pub(in crate::raft) reachable: Option<BTreeSet<NodeId>>,
     /// The round-trip time of heartbeats and polls, whose answers do not wait for the member's
     /// disk.
     pub(in crate::raft) round_trip: AckLatency<u64>,
     /// The member's round-trip time without congestion.
     usual: Option<Duration>,
-    /// How much later than usual the last answers arrived. Several are kept, because a single late
-    /// answer more likely means a busy machine than congestion.
+    /// How much the member's last three round-trip times exceeded its usual one. All three must be
+    /// high to indicate congestion, since one late answer more likely means a busy machine.
     lateness: [Duration; 3],
-    /// The member's match index when it last left a congested feeder.
+    /// The observer's match index when it was last moved away from a feeder (the member that relays
+    /// the log to it) because of congestion.
     moved_at: Option<Index>,
 }
 
 impl ObserverFeedStatus {
-    /// Records that the member has the log up to `matched`. It lags if it lacks the entry
-    /// `overdue`, which was committed a while ago. `timeout` is the election timeout.
+    /// Records the member's match index `matched`, and updates whether the member lags or is stuck.
+    /// It lags if `matched` is below `overdue`, the commit index of some heartbeats ago. `timeout`
+    /// is the election timeout.
     pub(in crate::raft) fn on_position(
         &mut self,
         now: Time,
@@ -83,9 +92,9 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Records that a long message is arriving at the member. It is then not stuck, although its
-    /// match index stays the same. If the leader fed it too, both copies would compete for a slow
-    /// link.
+    /// Records that the observer is receiving a long message, so it is not stuck although its match
+    /// index stands still. The leader sends entries directly to a stuck observer, and here that
+    /// second copy would only compete for the slow link.
     pub(in crate::raft) fn on_receiving(&mut self) {
         self.lagging = None;
     }
@@ -98,15 +107,16 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Whether this feeder's own link, rather than the link of `observer`, is what slows the
-    /// transfer between them.
+    /// Whether this member relays entries to `observer` slowly because its own link is congested,
+    /// rather than the observer's. Decided by whose answers to the leader are delayed.
     pub(in crate::raft) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
         let own = observer.round_trip.at(now).saturating_sub(observer.usual.unwrap_or_default());
         self.lateness.iter().all(|late| *late >= CONGESTED_TIME_MIN.max(own * CONGESTED_FACTOR))
     }
 
-    /// Makes the observer avoid its congested feeder. This happens only once for each match index,
-    /// because the next feeder starts the transfer from the beginning.
+    /// Bars the observer's feeder (the member that relays the log to it) because its link is
+    /// congested, so that the observer gets another one. Each switch restarts the transfer, so
+    /// there is at most one per match index.
     pub(in crate::raft) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
         if let Some(feeder) = self.feeder
             && self.moved_at.replace(matched) != Some(matched)
@@ -126,7 +136,8 @@ impl ObserverFeedStatus {
         now < self.lags_until
     }
 
-    /// Whether the leader must feed this observer itself, because other feeders have failed to.
+    /// Whether the leader must send entries to this observer directly, because relaying them
+    /// through other members has failed.
     pub(in crate::raft) fn needs_leader(&self, now: Time) -> bool {
         now < self.stuck_until || self.avoided.len() >= AVOIDED_MAX
     }
@@ -142,8 +153,9 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Stops avoiding feeders once their failures are old. Also stops avoiding a feeder that has
-    /// gone down, since that explains its failure.
+    /// Allows members that have failed to relay the log to this observer to do so again, once the
+    /// last failure is old. A member that has gone down is forgiven at once, since being down
+    /// explains its failure.
     pub(in crate::raft) fn expire_avoided_feeders(
         &mut self,
         now: Time,

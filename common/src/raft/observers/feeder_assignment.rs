@@ -32,28 +32,33 @@ use crate::time::{Time, millis};
 /// A member lags if it lacks an entry that was committed this many heartbeats ago.
 const LAG_BEATS: usize = 10;
 
-/// If no follower can feed, this many observers become the roots of the tree, so that one may fail.
+/// If no follower can relay the log to the observers, the leader picks this many observers to do
+/// so. With two, one of them may fail.
 const ROOTS: usize = 2;
 
-/// The most observers that are polled in rotation at one heartbeat while entries are being
-/// committed.
+/// The leader asks the observers for their match index in rotation. This is the most that it asks
+/// per heartbeat while entries are being committed.
 const POLLS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ObserverFeederAssignment {
-    /// The commit index at the last [`LAG_BEATS`] heartbeats, the latest last.
+    /// The leader's commit index at each of its last [`LAG_BEATS`] heartbeats, oldest first. Used
+    /// to detect lagging members.
     commits: VecDeque<Index>,
-    /// The observer that was last polled in the rotation.
+    /// The leader asks the observers for their match index in rotation. This is the last one that
+    /// it asked.
     polled: Option<NodeId>,
-    /// The number of heartbeats that were sent down the tree, and when the last one was sent.
+    /// How many heartbeats the leader has sent for members to relay to observers, and when it sent
+    /// the last one.
     relayed: (usize, Time),
-    /// Until this time, feeders are not blamed for missing heartbeats, because this leader sent one
-    /// late.
+    /// Until this time, the leader ignores observers' complaints about the members that relay its
+    /// heartbeats, because it has sent a heartbeat late itself.
     excused_until: Time,
 }
 
 impl ObserverFeederAssignment {
-    /// The commit index of [`LAG_BEATS`] heartbeats ago. A member that lacks this entry lags.
+    /// The commit index as it was [`LAG_BEATS`] heartbeats ago. A member whose match index is below
+    /// it counts as lagging.
     fn overdue(&self) -> Index {
         let oldest = self.commits.front().filter(|_| self.commits.len() == LAG_BEATS);
         oldest.copied().unwrap_or_default()
@@ -61,8 +66,9 @@ impl ObserverFeederAssignment {
 }
 
 impl Raft {
-    /// At each heartbeat of the leader: rebuilds the tree of observers, polls some of them, and
-    /// sends a heartbeat down the tree if one is due.
+    /// At each heartbeat of the leader: decides which member relays the log to which observer. Also
+    /// asks some observers for their match index, and sends a heartbeat to be relayed if one is
+    /// due.
     pub(in crate::raft) fn assign_feeders(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         if !self.leads() || members.len() == members.voters().count() {
@@ -75,7 +81,8 @@ impl Raft {
         let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
         let polls = self.choose_polls(is_relayed);
         if is_relayed || !polls.is_empty() {
-            // Observers answer or relay a heartbeat only if its round is new.
+            // Advance the heartbeat's sequence number first: observers neither answer nor relay a
+            // heartbeat whose number they have already seen.
             self.begin_due_round();
             self.poll(now, &polls, effects);
         }
@@ -88,8 +95,8 @@ impl Raft {
         }
     }
 
-    /// Updates each member's lag and avoided feeders. Returns the commit index at the previous
-    /// heartbeat.
+    /// Updates which members lag, and lets the bans on members that failed to relay the log expire.
+    /// Returns the commit index at the previous heartbeat.
     fn review_members(&mut self, now: Time) -> Index {
         let RaftRole::Leader(leader) = &mut self.role else { return self.commit_index };
         let overdue = leader.feeders.overdue();
@@ -100,10 +107,11 @@ impl Raft {
             match progress.pace {
                 ReplicationPace::Stream => {
                     progress.feed.on_position(now, matched, overdue, timeout);
-                    // Time the round that this heartbeat begins.
+                    // Measure the round-trip time of the next heartbeat, which is about to be sent.
                     progress.feed.round_trip.on_sent(now, leader.rounds.last + 1);
                 }
-                // An observer that was not polled owes no answer, so it still counts as alive.
+                // An observer that gets its entries from another member answers the leader only
+                // when polled. With no poll pending, its silence is normal, so count it as alive.
                 ReplicationPace::Fed if !progress.feed.is_polled => {
                     progress.last_heard_at = Some(now);
                 }
@@ -129,8 +137,8 @@ impl Raft {
             && !progress.feed.lags(now)
     }
 
-    /// The members at the top of the tree: the followers that can feed or, if there are none, a few
-    /// observers.
+    /// The members that get the log from the leader and relay it to observers: all followers that
+    /// are fit to do so or, if there are none, a few observers.
     fn roots(&self, now: Time) -> Vec<NodeId> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let can_feed = |id: &NodeId| {
@@ -145,8 +153,9 @@ impl Raft {
         roots
     }
 
-    /// The members that may get their entries from a feeder instead of the leader. A member that
-    /// has no feeder yet must have the entry `committed`.
+    /// The non-voters that may get their entries relayed by another member instead of from the
+    /// leader. One that the leader still supplies qualifies only once it has the log up to
+    /// `committed`.
     fn observers(
         &self,
         now: Time,
@@ -155,11 +164,11 @@ impl Raft {
     ) -> Vec<ObserverNeedingFeeder<'_>> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let members = self.configuration();
-        // The leader keeps feeding the candidates for promotion, so that it learns promptly when
-        // they have stored the entry that tests their disks.
+        // Candidates for promotion get their entries directly from the leader. It must learn
+        // promptly when they have stored an entry, which proves that their disks work.
         let candidates = &leader.steering.successors;
-        // While the cluster lacks a voter, the observers count as learners. If there are many, they
-        // stay in the tree anyway.
+        // While the cluster lacks a voter, its observers become learners, which the leader supplies
+        // directly. If that would be too many for the leader, keep relaying to them.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, progress): &(&NodeId, &FollowerProgress)| {
             (progress.pace == ReplicationPace::Fed
@@ -180,8 +189,8 @@ impl Raft {
         observers.collect()
     }
 
-    /// Gives each member its feeder from `tree`; the leader feeds those that are not in it. Returns
-    /// whether any feeder has changed.
+    /// Sets the source of each member's entries. `tree` maps an observer to the member that relays
+    /// the log to it; the leader supplies all others. Returns whether any source has changed.
     fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
         let has_relay = self.has_relay();
         let when = self.when_term_is_durable();
@@ -200,8 +209,9 @@ impl Raft {
         is_changed
     }
 
-    /// Returns whether this heartbeat is sent down the tree, and if so records that. One is sent in
-    /// each election timeout, and whenever the tree `is_changed`.
+    /// Returns whether the leader should now send a heartbeat for members to relay to observers,
+    /// and if so records it as sent. One is due in each election timeout, and when an observer's
+    /// source of entries `is_changed`.
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
         let timeout = self.config.election_timeout;
         let heartbeat = self.config.heartbeat_interval;
@@ -231,9 +241,10 @@ impl Raft {
         self.send_in_term(root, Message::Relayed(relayed), effects);
     }
 
-    /// Repeats `FeedFrom` to the non-voters that this leader feeds itself; polls do the same for
-    /// the other observers. An observer that has missed the change would not notice as long as
-    /// relayed heartbeats reach it.
+    /// Reminds the non-voters that get their entries directly from this leader of that fact, by
+    /// repeating `FeedFrom`. One that missed the first message would not notice, as long as its
+    /// former source relays heartbeats to it. The other observers are reminded when they are
+    /// polled.
     fn remind_directly_fed(&self, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         for (member, _) in
@@ -245,8 +256,9 @@ impl Raft {
         }
     }
 
-    /// Chooses the observers to poll: those with a poll due, and the next few in rotation that may
-    /// lack entries. With each relayed heartbeat, one more is polled even if it is up to date.
+    /// Chooses the observers that the leader asks for their match index at this heartbeat: those
+    /// with `is_poll_due`, and the next few in rotation that may lack entries. If the heartbeat
+    /// `is_relayed` to the observers, one more is asked even if it is up to date.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let has_relay = self.has_relay();
         let commit = self.commit_index;
@@ -273,7 +285,8 @@ impl Raft {
         polls
     }
 
-    /// Asks `observers` for their match index, and repeats to each who its feeder is.
+    /// Asks `observers` for their match index with an empty `Append`, and reminds each of which
+    /// member relays the log to it.
     fn poll(&mut self, now: Time, observers: &BTreeSet<NodeId>, effects: &mut Effects) {
         let has_space = self.check_disks(now).is_ok();
         let when = self.when_term_is_durable();
@@ -300,8 +313,8 @@ impl Raft {
         }
     }
 
-    /// Updates a member's lag and round-trip time after it has answered a poll or any other
-    /// `Append`.
+    /// Updates the leader's record of a member's lag and round-trip time, after the member has
+    /// answered an `Append`.
     pub(in crate::raft) fn on_position(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
@@ -317,8 +330,9 @@ impl Raft {
         }
     }
 
-    /// Handles a member's report that a long message is arriving. If the member lags and its
-    /// feeder's link is the bottleneck, the member gets another feeder.
+    /// At the leader: handles a member's report that it is still receiving a long message. If the
+    /// member lags because its feeder (the member that relays the log to it) has a congested link,
+    /// it gets another feeder.
     pub(in crate::raft) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
@@ -327,7 +341,8 @@ impl Raft {
         let lags = matched < leader.feeders.overdue();
         let Some(feeder) = progress.feed.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
-        // If the feeder is itself fed by another member, only a poll measures its round-trip time.
+        // The check below needs the round-trip time of the member that relays the log. If that
+        // member gets the log relayed too, the leader must poll it to measure that time.
         above.feed.is_poll_due |= above.pace == ReplicationPace::Fed;
         let feed = |node| &leader.progress[&node].feed;
         if feed(feeder).is_bottleneck_of(now, feed(member)) {
@@ -337,15 +352,17 @@ impl Raft {
         }
     }
 
-    /// Records that the observer `from` has links only to `members`.
+    /// At the leader: records that the observer `from` is connected only to `members`, so that no
+    /// other member is chosen to relay the log to it.
     pub(in crate::raft) fn on_reaches(&mut self, from: NodeId, members: Vec<NodeId>) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let reachable = Some(members.into_iter().collect());
         leader.progress.entry(from).and_modify(|progress| progress.feed.reachable = reachable);
     }
 
-    /// Handles an observer's report that it gets nothing or too little from `feeder`. With `None`,
-    /// the observer has lost contact with the leader and blames no feeder.
+    /// At the leader: handles an observer's complaint that `feeder` relays the log to it too slowly
+    /// or not at all. `None` means that the observer has lost contact with the leader, and blames
+    /// no member.
     pub(in crate::raft) fn on_unfed(
         &mut self,
         now: Time,

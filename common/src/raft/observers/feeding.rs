@@ -42,40 +42,44 @@ use crate::raft::{Effects, Raft, RaftTimer, SendTiming};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// The shortest time between two deliveries to observers. It lets entries accumulate, because a
-/// message costs as much as dozens of entries.
+/// The shortest time between two messages in which a member relays entries to an observer. Batching
+/// the entries pays, because one message costs as much as dozens of entries.
 const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
-/// This node's state as an observer that is fed, and as a feeder of other observers.
+/// This node's state for relaying committed entries: as an observer that receives them from another
+/// member, and as a member that passes them on to observers.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ObserverReplicationState {
-    /// At an observer: the member that feeds it.
+    /// At an observer: the member that relays the log to it; `None` if the leader sends it
+    /// directly.
     feeder: Option<NodeId>,
-    /// When the feeder last delivered new entries.
+    /// When this observer last got new entries from the member that relays the log to it.
     fed_at: Time,
-    /// When this node last restarted the feed because of a gap in the entries; `None` if entries
-    /// have arrived since.
+    /// When this observer last asked for relayed entries to be resent, because it saw a gap in
+    /// them; `None` if new entries have arrived since.
     restarted_at: Option<Time>,
-    /// Whether the gap was still there an election timeout after the feed was restarted.
+    /// Whether the relayed entries still had a gap an election timeout after this observer asked
+    /// for them to be resent.
     is_gap_lasting: bool,
-    /// A committed entry that this observer still lacked after a delivery, and the time of that
-    /// delivery.
+    /// Detects that entries are relayed too slowly: a committed index that this observer still
+    /// lacked after receiving entries, and when it received them.
     owed: Option<(Index, Time)>,
-    /// Until this time, the observer repeats no request, because it has asked the leader for
-    /// another feeder.
+    /// Until this time, the observer does not repeat its request for entries. It has asked the
+    /// leader to let another member relay the log to it.
     paused_until: Time,
     /// When this observer last reported its links to a leader, and whether it has gained a link
     /// since.
     links_reported: Option<(Time, bool)>,
-    /// At a feeder: its observers.
+    /// The observers to which this node relays the log.
     observers: BTreeMap<NodeId, ObserverProgress>,
     next: Time,
 }
 
-/// What a feeder knows of an observer.
+/// What a member knows of an observer to which it relays the log.
 #[derive(Debug, Default)]
 struct ObserverProgress {
-    /// The observer's last committed entry, while it waits for an answer.
+    /// The observer's unanswered request: it wants the committed entries after this index. `None`
+    /// if no request is pending.
     after: Option<Index>,
     /// The last entry that was sent to the observer.
     sent: Index,
@@ -97,13 +101,14 @@ impl ObserverReplicationState {
         self.links_reported = self.links_reported.map(|(at, _)| (at, true));
     }
 
-    /// Stops feeding `observer`, which has disconnected, has another feeder, or restarts its feed.
+    /// Stops relaying the log to `observer`. Called when it disconnects, switches to another
+    /// source, or wants its entries resent.
     pub(in crate::raft) fn forget(&mut self, observer: NodeId) {
         self.observers.remove(&observer);
     }
 
-    /// Whether bytes that are arriving from `from` may bring the entries that this observer lacks:
-    /// `from` is its feeder, and has not left a lasting gap.
+    /// Whether bytes arriving from `from` may be the entries that this observer lacks. That is so
+    /// if `from` relays the log to it, unless the relayed entries keep having a gap.
     pub(in crate::raft) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
@@ -113,9 +118,9 @@ impl ObserverReplicationState {
         self.is_gap_lasting = false;
     }
 
-    /// Records a delivery that has brought the entries up to `commit`, while those up to `known`
-    /// are known to be committed. Returns how long ago an earlier delivery left this observer
-    /// behind, or zero if it has caught up.
+    /// Records that relayed entries have raised this observer's commit index to `commit`, while the
+    /// leader's is known to be `known`. Returns how long the observer has stayed behind although
+    /// entries arrive; zero if it has caught up.
     fn on_delivery(&mut self, now: Time, commit: Index, known: Index) -> Duration {
         let since = self.owed.filter(|_| commit < known).map_or(now, |(_, since)| since);
         let owed = self.owed.filter(|(index, _)| commit < *index);
@@ -147,8 +152,9 @@ impl Raft {
             self.report_links(now, effects);
         }
         if is_unreachable && !self.has_relay() {
-            // At cluster version 1, an observer can't ask for another feeder, so it picks a
-            // connected follower itself.
+            // The leader has named an unreachable member to relay the log to this observer. At
+            // cluster version 1 the observer can't ask for another, so it picks a connected
+            // follower.
             feeder = self
                 .configuration()
                 .voters()
@@ -161,8 +167,8 @@ impl Raft {
         }
     }
 
-    /// Reports this observer's links again if it has gained one since its last report, at most once
-    /// per election timeout.
+    /// Sends the leader a new list of the members to which this observer is connected, if a
+    /// connection was added since the last list. Sends at most one per election timeout.
     pub(in crate::raft) fn update_links(&mut self, now: Time, effects: &mut Effects) {
         let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
         if self.feeding.links_reported.is_some_and(is_due) {
@@ -182,7 +188,8 @@ impl Raft {
         }
     }
 
-    /// Switches to `feeder`, or to the leader if it is `None`. Returns whether that is a change.
+    /// Makes this observer get its entries from the member `feeder`, or from the leader if it is
+    /// `None`. Returns whether the source has changed.
     pub(in crate::raft) fn set_feeder(
         &mut self,
         now: Time,
@@ -213,8 +220,8 @@ impl Raft {
         }
     }
 
-    /// Requests entries again if some are missing and none have arrived recently, since the request
-    /// or its answer may have been lost.
+    /// Repeats this observer's request for committed entries if it lacks some and none have arrived
+    /// recently. The request or its answer may have been lost.
     pub(in crate::raft) fn repeat_request(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
         let is_paused = now < self.feeding.paused_until;
@@ -263,8 +270,8 @@ impl Raft {
         });
         for (observer, after) in due.collect::<Vec<_>>() {
             let Some(prev) = self.log.id_at(after) else {
-                // This feeder has dropped the entries. The observer must get them, or a snapshot,
-                // from the leader.
+                // The requested entries are no longer in this node's memory, so answer without any.
+                // The observer must get them, or a snapshot, from the leader.
                 self.send_fed(observer, self.log.base(), Vec::new(), effects);
                 continue;
             };
@@ -315,20 +322,21 @@ impl Raft {
                 return;
             }
         }
-        // Request more after progress, and after a duplicate delivery. At cluster version 1, a
-        // duplicate prompts no request: a feeder answers every request, so the duplicates would
-        // never end.
+        // Request the next entries if this message brought new ones, or only duplicates. At cluster
+        // version 1, don't do so after duplicates: the sender answers even a repeated request with
+        // entries, so the duplicates would never end.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }
     }
 
-    /// After a delivery, asks the leader for another feeder if this observer has stayed behind for
-    /// an election timeout. Returns whether it has asked.
+    /// Asks the leader to let another member relay the log to this observer, if the observer has
+    /// stayed behind for an election timeout although entries arrive. Returns whether it has asked.
     fn give_up_slow_feeder(&mut self, now: Time, effects: &mut Effects) -> bool {
         let behind = self.feeding.on_delivery(now, self.commit_index, self.leader_commit);
         if self.is_backlog_full() {
-            // This node's own disk delays the next delivery, so the feeder is not to blame.
+            // This node is behind because its own disk is slow, so don't blame the member that
+            // relays the entries.
             self.feeding.owed = None;
             return false;
         }
@@ -348,13 +356,13 @@ impl Raft {
         true
     }
 
-    /// Handles a delivery that does not continue this node's log, by restarting the feed at most
-    /// once per election timeout. Entries were lost, this node had no space for them, or the feeder
-    /// has dropped them.
+    /// Handles relayed entries that leave a gap after this observer's log: asks `feeder` to resend
+    /// from the gap on, at most once per election timeout. A gap arises if entries were lost, this
+    /// node had no space for them, or `feeder` has dropped them.
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
-        // Wait between restarts, because the feeder may have sent this delivery before it received
-        // the last restart.
+        // Don't ask for the entries to be resent too often: this message may have left the sender
+        // before the previous such request arrived.
         let is_due =
             before.is_none_or(|restarted_at| now.since(restarted_at) >= self.leader_timeout());
         self.feeding.is_gap_lasting |= is_due && before.is_some();

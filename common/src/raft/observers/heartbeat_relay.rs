@@ -18,28 +18,33 @@ use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::Index;
 use crate::time::Time;
 
-/// An observer's timeouts grow with its depth in the tree, up to this many hops. A tree is deeper
-/// only if most members can't feed.
+/// An observer's timeouts grow with the number of members that relay the leader's heartbeats to it,
+/// up to this many. A longer chain occurs only if most members are unfit to relay.
 const HOPS_MAX: u8 = 4;
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct HeartbeatRelay {
-    /// The newest relayed heartbeat that this node has received.
+    /// The newest of the leader's heartbeats that this node has received through the tree that
+    /// relays them to observers.
     last: Option<Relayed>,
-    /// When the newest heartbeat arrived; `None` if this node lagged and did not pass it on.
+    /// When this node received the leader's newest heartbeat and relayed it to its observers;
+    /// `None` if it did not relay it because it lagged.
     passed: Option<Time>,
-    /// The start of the wait for the feeder: when it was assigned, last relayed a heartbeat, or was
-    /// last reported to the leader.
+    /// When this observer began to wait for the next heartbeat from its feeder (the member that
+    /// relays the log to it). Reset when a heartbeat arrives, when the feeder changes, and when the
+    /// observer complains about it to the leader.
     last_heard_at: Time,
-    /// Since when this node has lacked committed entries without getting any.
+    /// When this observer began to wait for committed entries that it lacks. Reset whenever entries
+    /// arrive.
     waiting_since: Option<Time>,
-    /// The last leader that sent to this node directly. Failures of the feeder are reported to it
-    /// even after an election timeout, since it may still lead.
+    /// The last leader that contacted this observer directly. The observer complains to it if the
+    /// relaying of the log fails. It is kept after an election timeout, since it may still lead.
     pub(in crate::raft) leader: Option<NodeId>,
 }
 
 impl HeartbeatRelay {
-    /// Restarts the waits for the feeder's next heartbeat and for its next entries.
+    /// Restarts this observer's two timeouts for the member that relays the log to it: for the next
+    /// heartbeat, and for the next entries.
     pub(in crate::raft) fn restart(&mut self, now: Time) {
         self.last_heard_at = now;
         self.waiting_since = None;
@@ -49,8 +54,8 @@ impl HeartbeatRelay {
         self.waiting_since = None;
     }
 
-    /// The last heartbeat, if it was passed on recently. A new observer of this feeder gets it,
-    /// because it may have just missed it.
+    /// The leader's last heartbeat, if this node has recently relayed it. An observer that switches
+    /// to this node is sent it, because the observer may have missed it during the switch.
     pub(in crate::raft) fn recent(&self, now: Time) -> Option<Relayed> {
         let (last, passed) = self.last.zip(self.passed)?;
         (now.since(passed) < last.interval() / 2).then(|| last.passed_on())
@@ -77,15 +82,16 @@ impl Raft {
         self.version() >= 2
     }
 
-    /// Whether this node gets the leader's heartbeats through a feeder.
+    /// Whether this node is an observer that gets the leader's heartbeats relayed by another
+    /// member.
     fn depends_on_relay(&self) -> bool {
         self.feeder().is_some()
             && self.has_relay()
             && !self.configuration().is_voter(self.config.node)
     }
 
-    /// How long the feeder may go without relaying a heartbeat; zero if this node does not depend
-    /// on one. This time is also added to the election timeout.
+    /// How long this observer waits for the next relayed heartbeat of the leader. Its election
+    /// timeout is extended by the same time. Zero if the node gets its heartbeats directly.
     pub(in crate::raft) fn relay_timeout(&self) -> Duration {
         if !self.depends_on_relay() {
             return Duration::ZERO;
@@ -143,15 +149,16 @@ impl Raft {
         }
     }
 
-    /// At the end of each batch, starts or ends the wait for entries from the feeder. Time in which
-    /// this node's own disk is syncing does not count.
+    /// Starts or stops the timer that measures how long this observer has waited for committed
+    /// entries to be relayed to it. The timer does not run while this node's own disk is syncing.
+    /// Called after each batch of events.
     pub(in crate::raft) fn track_feeder_wait(&mut self, now: Time) {
         let waits = self.commit_index < self.leader_commit && self.syncing.is_none();
         self.relay.waiting_since = waits.then(|| self.relay.waiting_since.unwrap_or(now));
     }
 
-    /// When this observer will report its feeder to the leader, unless the feeder relays a
-    /// heartbeat and sends the missing entries first.
+    /// When this observer will complain to the leader about the member that relays the log to it,
+    /// because a heartbeat or committed entries have not arrived in time.
     pub(in crate::raft) fn feeder_deadline(&self) -> Option<Time> {
         if !self.depends_on_relay() || self.leader().is_none() {
             return None;
@@ -161,7 +168,8 @@ impl Raft {
         late.into_iter().chain([self.relay.last_heard_at + self.relay_timeout()]).min()
     }
 
-    /// Reports to the leader that this node gets nothing from `feeder`, or from anybody.
+    /// Complains to the leader that the member `feeder` relays nothing to this observer. `None`
+    /// means that the observer hears from nobody.
     pub(in crate::raft) fn report_feeder_failure(
         &mut self,
         now: Time,

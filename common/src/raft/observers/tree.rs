@@ -8,19 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::identity::NodeId;
 
-/// The most observers that one member passes entries on to. With two followers, 256 members need
-/// three levels.
+/// The most observers to which one member relays the log. Observers relay it onward, so from two
+/// followers it reaches 256 members in three hops.
 pub const FED_MAX: usize = 8;
 
-/// An observer that needs a feeder.
+/// An observer for which the leader must choose a feeder: a member that relays the log to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ObserverNeedingFeeder<'a> {
     pub(super) node: NodeId,
-    /// The observer's current feeder.
+    /// The member that currently relays the log to this observer.
     pub(super) feeder: Option<NodeId>,
-    /// Whether the observer answers and keeps up. If not, it feeds others only if nobody else can.
+    /// Whether the observer answers the leader and keeps up with the log. If not, it relays the log
+    /// to other observers only if nobody else can.
     pub(super) is_fit: bool,
-    /// The feeders that have failed this observer.
+    /// The members that have recently failed to relay the log to this observer.
     pub(super) avoided: &'a [NodeId],
     /// The members that this observer has links to; `None` if it has reported no missing link.
     pub(super) reachable: Option<&'a BTreeSet<NodeId>>,
@@ -33,7 +34,8 @@ impl ObserverNeedingFeeder<'_> {
     }
 }
 
-/// Returns the feeder of each observer. Those that no member can feed are left out.
+/// Builds the tree through which the log is relayed from `roots` to `observers`. Maps each observer
+/// to its parent, and omits the observers for which no parent is available.
 pub(super) fn arrange(
     roots: &[NodeId],
     observers: &[ObserverNeedingFeeder<'_>],
@@ -46,8 +48,8 @@ pub(super) fn arrange(
         observers.iter().partition(|observer| observer.is_fit);
     let able: BTreeSet<_> =
         fit.iter().map(|observer| observer.node).chain(roots.iter().copied()).collect();
-    // Observers that need a new feeder anyway take the free positions first, so that fewer others
-    // move.
+    // Place the observers that have no usable parent in the relay tree first. They must move
+    // anyway, and if they take the free slots, fewer of the others move.
     fit.sort_by_cached_key(|observer| observer.feeder.is_some_and(|feeder| able.contains(&feeder)));
     for mut waiting in [fit, unfit] {
         while tree.add_level(&mut waiting) {}
@@ -57,12 +59,14 @@ pub(super) fn arrange(
 
 struct ObserverTree {
     feeders: BTreeMap<NodeId, NodeId>,
-    /// The members that can feed another observer, each with the number that it feeds already.
+    /// The members that can relay the log to one more observer, each with its current number of
+    /// observers.
     open: BTreeMap<NodeId, usize>,
 }
 
 impl ObserverTree {
-    /// Gives the free positions to waiting observers. Returns whether it has attached any.
+    /// Adds a level to the tree that relays the log: moves observers from `waiting` under members
+    /// that can take more. Returns whether any observer was placed.
     fn add_level(&mut self, waiting: &mut Vec<&ObserverNeedingFeeder<'_>>) -> bool {
         let mut level: Vec<_> =
             waiting.extract_if(.., |observer| self.attach(observer, observer.feeder)).collect();
@@ -78,8 +82,8 @@ impl ObserverTree {
         usable.min_by_key(|(_, fed)| **fed).map(|(feeder, _)| *feeder)
     }
 
-    /// Attaches the observer to `feeder`, if the observer accepts that feeder and the feeder has a
-    /// free position. Returns whether it was attached.
+    /// Makes `feeder` relay the log to `observer`, and returns `true`. Returns `false` if the
+    /// observer does not accept `feeder`, or `feeder` can't take another observer.
     fn attach(&mut self, observer: &ObserverNeedingFeeder<'_>, feeder: Option<NodeId>) -> bool {
         let Some(feeder) = feeder.filter(|feeder| observer.accepts(feeder)) else { return false };
         let Some(fed) = self.open.get_mut(&feeder) else { return false };

@@ -50,8 +50,9 @@ impl Raft {
         self.review_placement();
     }
 
-    /// Confirms the peers' stop notices at the end of a batch. A leader withholds the confirmation
-    /// from a voter that it needs in order to move a vote.
+    /// Confirms the peers' announcements that they are shutting down. A leader withholds the
+    /// confirmation from a voter that it still needs for a change of the voters, so that this voter
+    /// keeps running.
     pub(in crate::raft) fn confirm_stops(&mut self, now: Time, effects: &mut Effects) {
         self.return_confirmation(now, effects);
         for peer in self.placement.stops.unanswered() {
@@ -62,8 +63,9 @@ impl Raft {
         }
     }
 
-    /// Repeats this node's stop notice if the leader has confirmed the stop, but needs this node
-    /// after all to move a vote. That voids the confirmation (rule 4 of this module).
+    /// Announces this node's shutdown again if the leader has already confirmed it, but now needs
+    /// this node for a change of the voters. The repetition voids the confirmation, so the leader
+    /// knows that the node will keep running.
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)
@@ -78,7 +80,9 @@ impl Raft {
         self.placement.stops.on_confirmed(from);
     }
 
-    /// Handles the daemon's request to exit: announces the stop, and retires unless it must wait.
+    /// Handles the daemon's request to shut down, and announces it to the peers. The node gives up
+    /// leading and campaigning at once, unless it must wait for the peers' confirmation or for a
+    /// change of the voters.
     pub(in crate::raft) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
         self.announce_stop(effects);
         self.placement.stops.on_retire(now);
@@ -88,14 +92,14 @@ impl Raft {
         }
     }
 
-    /// Whether the daemon wants to exit, but must wait for a vote to move or for its peers to
-    /// confirm the stop.
+    /// Whether the daemon wants to shut down, but must wait: for a change of the voters, or for its
+    /// peers to confirm the shutdown.
     pub(in crate::raft) fn is_stop_waiting(&self) -> bool {
         self.placement.stops.is_due() && !self.is_retiring
     }
 
-    /// Once the daemon wants to exit and need not wait, stops campaigning and hands over the
-    /// leadership.
+    /// If the daemon wants to shut down and has nothing left to wait for, makes this node stop
+    /// campaigning and transfer its leadership.
     pub(in crate::raft) fn retire_when_ready(&mut self, now: Time, effects: &mut Effects) {
         self.is_retiring = self.placement.stops.is_due() && !self.must_delay_stop(now);
         if self.is_retiring {
@@ -103,7 +107,8 @@ impl Raft {
         }
     }
 
-    /// Whether this node is about to stop, and should wait until its vote has moved.
+    /// Whether this node should delay its shutdown, because it is still needed for a change of the
+    /// voters, or its peers have not confirmed the shutdown yet.
     #[doc(hidden)]
     pub fn must_delay_stop(&self, now: Time) -> bool {
         let own = self.config.node;
@@ -115,8 +120,8 @@ impl Raft {
         self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
     }
 
-    /// Whether `member` is a voter, and stopping voters must wait until a vote has moved to
-    /// another member and that change is committed.
+    /// Whether the voter `member` must delay a shutdown, because the autopilot first has to replace
+    /// stopping voters with other members. Stays true until that change is committed.
     fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
             members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
@@ -125,9 +130,10 @@ impl Raft {
             || is_needed_in(self.configurations.at(self.commit_index))
     }
 
-    /// Whether this node must wait for a voter to confirm its stop notice. It waits only if there
-    /// is a spare or a surplus voter, so that a vote could move. Even a spare that is down counts,
-    /// because the leader may have begun to promote it just before.
+    /// Whether this node must delay its shutdown until the voters have confirmed its announcement.
+    /// It waits only if the voters could change: there are too many, or a non-voter could be
+    /// promoted. Even a non-voter that is down counts, because the leader may have just begun to
+    /// promote it.
     fn awaits_confirmation(&self, now: Time) -> bool {
         let own = self.config.node;
         let members = self.configuration();

@@ -16,12 +16,13 @@ use crate::time::{Time, millis};
 /// many entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
-/// While voters wait to stop, an observer counts as impaired if it takes longer than this to store
-/// the trial entry that tests its disk.
+/// While voters wait to be replaced before they shut down, an observer must store a test entry
+/// within this time. Otherwise its disk counts as slow when the autopilot chooses whom to promote.
 const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
 
 impl Raft {
-    /// Collects the autopilot's inputs, as if `members` were the cluster's configuration.
+    /// Collects what the autopilot needs in order to choose the voters and the leader, as if
+    /// `members` were the cluster's configuration.
     pub(super) fn facts<'a>(&'a self, now: Time, members: &'a Configuration) -> Facts<'a> {
         let steering = match &self.role {
             RaftRole::Leader(leader) => Some(&leader.steering),
@@ -72,8 +73,8 @@ impl Raft {
         }
     }
 
-    /// The vacancy that a demotion has left among the voters, if any. It is derived from the log,
-    /// so every member knows of it, including the next leader.
+    /// Describes the missing voter, if the cluster has too few because one was demoted. The
+    /// demotion is read from the log, so every member knows of it, including the next leader.
     fn vacancy(&self, members: &Configuration, successor: Option<NodeId>) -> Option<Vacancy> {
         if members.voters().count() >= members.seats() {
             return None;
@@ -139,8 +140,9 @@ impl Raft {
         spares.filter_map(|node| members.get(node)).map(|member| &member.name).collect()
     }
 
-    /// The members that lack a link to a voter, and the promotable non-voters with a slow disk.
-    /// Slow disks don't count if the leader's is slow as well.
+    /// The members that would make poor voters: those with no connection to some voter, and the
+    /// promotable non-voters with a slow disk. Slow disks are ignored if the leader's disk is slow
+    /// too.
     fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
         let mut impaired = self.unlinked_members(members);
         if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {
@@ -149,8 +151,8 @@ impl Raft {
         impaired
     }
 
-    /// Whether a non-voter has been down long enough to be removed. The limit is its own
-    /// `--forget-after`, or else this node's.
+    /// Whether the non-voter `node` has been down long enough to be removed from the cluster. The
+    /// limit is the `--forget-after` of `node`, or this node's if `node` has set none.
     fn grace_of_non_voter(&self, members: &Configuration, node: NodeId) -> Grace {
         let own = members.profile_of(node).forget_after_ms;
         let limit = own.or(self.placement.policy.profile.forget_after_ms);

@@ -37,8 +37,8 @@ impl Raft {
         self.placement.probations.is_unreliable(now, member)
     }
 
-    /// Whether `member` is another node that is stopping or has stopped, or that has long had no
-    /// link to this node.
+    /// Whether `member` has announced its shutdown, or has been disconnected from this node for
+    /// [`GONE_AFTER`]. Never true of this node. Clients are not directed to such a non-voter.
     pub(crate) fn is_gone(&self, now: Time, member: NodeId) -> bool {
         let unlinked_at = self.placement.probations.unlinked_at(member);
         let is_long = unlinked_at.is_none_or(|at| now.since(at) >= GONE_AFTER);
@@ -86,8 +86,9 @@ impl Raft {
             && !self.is_stopping(member)
     }
 
-    /// Updates the records of absences and failures when a link to a peer has come up. Only the
-    /// peer's greeting shows whether it had crashed or just lost the link.
+    /// Updates a peer's downtime and failure count when it connects. An earlier disconnection is
+    /// counted only now, because only `hello` shows whether the peer had crashed or just lost the
+    /// connection.
     pub(in crate::raft) fn record_link_up(
         &mut self,
         now: Time,
@@ -98,13 +99,14 @@ impl Raft {
         self.placement.absences.on_link_up(peer);
         let (kind, unlinked_at) =
             self.placement.probations.on_link_up(now, peer, hello.incarnation);
-        // A stopping peer may reconnect just before it exits, so only a restart clears its stop
-        // notice.
+        // Find out whether the peer had announced a shutdown. Forget the announcement only if the
+        // peer has restarted, since a stopping peer may reconnect just before it exits.
         let has_announced = match kind {
             Return::First | Return::Restarted => self.placement.stops.on_restart(peer),
             Return::Reconnected | Return::Excused => self.is_stopping(peer),
         };
-        // Before version 3, a clean stop looks like a crash.
+        // Count no failures before cluster version 3: peers don't announce a shutdown then, so it
+        // looks like a crash.
         let may_have_failed = !has_announced && self.version() >= 3;
         if may_have_failed && kind == Return::Restarted {
             self.placement.probations.on_crash(peer, unlinked_at);
@@ -112,8 +114,8 @@ impl Raft {
         if !self.supports(peer, 5) {
             self.placement.probations.on_uptime(now, peer, Duration::ZERO);
         }
-        // Only voters count a lost link as a failure, because a voter does not need its links to
-        // non-voters.
+        // Only a voter counts a lost connection as a failure of the peer. A non-voter would blame
+        // voters for connections that they don't need.
         let votes = self.configuration().is_voter(self.config.node);
         if may_have_failed && kind == Return::Reconnected && votes {
             self.placement.probations.count(now, peer, unlinked_at, Duration::ZERO);
@@ -130,29 +132,30 @@ impl Raft {
     pub(in crate::raft) fn record_link_down(&mut self, now: Time, peer: NodeId) {
         let members = self.configurations.latest();
         let is_reached = |voter| voter == self.config.node || self.is_connected(voter);
-        // Don't blame the peer if the fault may be this node's: it has lost its majority, or its
-        // disk may hang, which drops healthy links. A sole voter is always a majority, so also
-        // check whether all links have ended at once.
+        // Don't count the lost connection against the peer if the fault may be this node's. The
+        // signs are: it reaches no majority; all its connections ended at once (a sole voter always
+        // has a majority); or its disk may hang, which drops healthy connections.
         let have_all_links_ended = self.peers.is_empty()
             && self.placement.probations.has_lost_link_within(now, self.config.election_timeout);
         let is_cut_off =
             !members.is_majority(is_reached) || have_all_links_ended || self.may_hang(now);
         self.placement.probations.on_link_down(now, peer, is_cut_off);
-        // Keep the records of connected peers too: this node's log may not have a new member yet.
+        // Drop the failure and shutdown records of nodes that are not members. Keep those of
+        // connected peers, which may be new members that this node's log does not list yet.
         let is_known = |node| members.get(node).is_some() || self.peers.contains_key(&node);
         self.placement.probations.retain(is_known);
         self.placement.stops.retain(is_known);
         self.placement.profiles.on_peer_down(peer);
     }
 
-    /// Sends this node's failure counts to its peers after its link to `failed` was lost, which no
-    /// other member may have seen. Non-voters get them only if `failed` votes, for the `health`
-    /// command.
+    /// Sends the peers this node's counts of member failures, after it has lost its connection to
+    /// `failed`. No other member may have seen that failure. Non-voters need the counts only for
+    /// the `health` command, and get them only if `failed` is a voter.
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // Skip voters of version 4: they would count the failure again when their own link
-            // returns.
+            // Skip voters that support only cluster version 4. They would count this failure twice:
+            // now, and when `failed` reconnects to them.
             let is_notified = if members.is_voter(peer) {
                 self.supports(peer, 5)
             } else {
@@ -172,8 +175,8 @@ impl Raft {
             self.send_on_link(5, to, Message::AgedFailures { uptime, counts }, effects);
             return;
         }
-        // A peer of version 4 treats each count as a new failure, so it gets only those of members
-        // that are still unreliable.
+        // A peer that supports only cluster version 4 can't tell old failures from new ones. So
+        // send it only the failure counts of members that still count as unreliable.
         let current =
             counts.into_iter().filter(|(member, ..)| probations.is_unreliable(now, *member));
         let current: Vec<_> = current.map(|(member, count, _)| (member, count)).collect();
@@ -191,8 +194,8 @@ impl Raft {
         effects: &mut Effects,
     ) {
         if self.placement.probations.on_uptime(now, from, uptime) {
-            // The peer has crashed. Send it the new count, so that its own `health` command shows
-            // the crash too.
+            // The peer's uptime confirms that it has crashed. Send it its updated failure count, so
+            // that the `health` command shows the crash on that peer too.
             self.send_failures(now, from, effects);
         }
         self.merge_failures(now, counts);
@@ -206,8 +209,8 @@ impl Raft {
         }
     }
 
-    /// Merges the failure counts of a peer of version 4, which carry no age. Counts above this
-    /// node's own are treated as new failures.
+    /// Merges a peer's counts of member failures, in the format of cluster version 4, which does
+    /// not say when they happened. A count above this node's own is taken as a failure just now.
     pub(in crate::raft) fn on_failures(&mut self, now: Time, counts: Vec<(NodeId, u32)>) {
         let probations = &self.placement.probations;
         let new = counts
@@ -246,8 +249,8 @@ impl Raft {
             return;
         }
         let RaftRole::Leader(leader) = &self.role else { return };
-        // Ignore the old absence of a member that has worked under this leader since, unless the
-        // member is still unreliable.
+        // A voter is reporting how long members were absent under the previous leader. Ignore the
+        // members that have worked under this leader since, unless they keep failing.
         listed.retain(|(node, _)| {
             let progress = leader.progress.get(node);
             progress.is_some_and(|progress| {
@@ -257,8 +260,8 @@ impl Raft {
         self.placement.absences.merge(listed);
     }
 
-    /// At each heartbeat of the leader: advances the absence times of the members that are down,
-    /// behind or unreliable, and copies them to the voters.
+    /// At each heartbeat of the leader: updates how long each member has been down, behind or
+    /// failing repeatedly. Sends these times to the voters, so that the next leader knows them.
     pub(in crate::raft) fn advance_absences(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let is_present = |node| {

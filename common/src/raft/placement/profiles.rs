@@ -24,9 +24,11 @@ const SLOW_DISK_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ProfileExchange {
-    /// At the leader: the profiles that wait for the next change of the configuration.
+    /// At the leader: the settings (such as the zone) that members have sent, and that are not
+    /// recorded in the configuration yet.
     unrecorded: BTreeMap<NodeId, Profile>,
-    /// When this node may next send its profile or volunteer.
+    /// The earliest time at which this node may again send the leader its settings, or an offer to
+    /// take over the leadership.
     next_send_at: Time,
     volunteers_from: Time,
 }
@@ -42,8 +44,9 @@ impl ProfileExchange {
 }
 
 impl Raft {
-    /// Sends this node's profile to the leader if the configuration has a different one. Otherwise
-    /// volunteers to lead if this node is in the preferred zone and the leader is not.
+    /// Sends this node's settings, such as its zone, to the leader if the configuration records
+    /// different ones. If they match, offers to take over the leadership when this node is in the
+    /// zone preferred for leaders and the leader is not.
     pub(in crate::raft) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
         let is_due =
             now >= self.placement.profiles.next_send_at && self.version() >= 3 && self.is_member();
@@ -71,7 +74,8 @@ impl Raft {
         }
     }
 
-    /// The part of a profile that the cluster's version can record.
+    /// Returns a member's settings without those that the configuration can't store yet: the voting
+    /// settings need cluster version 4.
     fn recordable(&self, profile: Profile) -> Profile {
         let voting = if self.version() >= 4 { profile.voting } else { VotingSettings::default() };
         Profile { voting, ..profile }
@@ -87,9 +91,11 @@ impl Raft {
             && !members.is_permanent_observer(own)
     }
 
-    /// Whether this node must keep the leader from promoting it, because its `--observer` flag is
-    /// not recorded yet. Before cluster version 4 the flag can't be recorded, which may last for a
-    /// whole upgrade. The node then resists only while the leader may be looking for a voter.
+    /// Whether this node must prevent its own promotion, because it runs with `--observer` but the
+    /// configuration does not record that yet.
+    ///
+    /// Before cluster version 4 the flag can't be recorded at all, which may last for a whole
+    /// upgrade. In that case this is true only while the leader may be looking for a new voter.
     pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
         self.is_unrecorded_observer()
@@ -121,8 +127,8 @@ impl Raft {
         }
     }
 
-    /// At the leader: proposes one configuration with all profiles that have arrived, if a change
-    /// is possible now.
+    /// At the leader: proposes a configuration that records the settings (such as zones) that
+    /// members have sent, if the configuration may change now.
     pub(in crate::raft) fn record_profiles(&mut self, now: Time, effects: &mut Effects) {
         if self.placement.profiles.unrecorded.is_empty() || !self.may_reconfigure(now) {
             return;
@@ -134,12 +140,12 @@ impl Raft {
         }
     }
 
-    /// Records that a voter in the preferred zone has offered to lead, for the autopilot's next
-    /// decision.
+    /// At the leader: records that `from`, a voter in the zone preferred for leaders, has offered
+    /// to take over. The autopilot considers the offer in its next decision.
     pub(in crate::raft) fn note_volunteer(&mut self, now: Time, from: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        // Ignore offers early in the term, so that an operator who has just moved the leadership
-        // has time to stop the former leader.
+        // Ignore offers to take over early in the term. An operator may have just moved the
+        // leadership away from a node, and needs time to stop that node before it leads again.
         let has_waited =
             now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN;
         if has_waited && leader.progress.get(&from).is_some_and(|progress| !progress.feed.lags(now))

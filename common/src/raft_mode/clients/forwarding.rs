@@ -9,7 +9,8 @@ use crate::raft_mode::message::{Ask, Message};
 use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 
-/// The size of each process's range of message numbers: more than a process ever forwards.
+/// Messages forwarded to the leader get consecutive ids, from a range of this size that each
+/// process picks at random. No process forwards this many.
 const FORWARDS_MAX: u64 = 1_000_000_000;
 
 /// The forwarded requests that leaders have yet to answer.
@@ -20,7 +21,7 @@ pub(super) struct ForwardedRequests {
     /// Reads that will be forwarded together, in one message.
     reads: Vec<RequestId>,
     open: BTreeMap<u64, UnansweredForward>,
-    /// The number of the last message that was forwarded.
+    /// The id of the last message that this node forwarded to a leader.
     last: u64,
 }
 
@@ -34,8 +35,8 @@ struct UnansweredForward {
 }
 
 impl ForwardedRequests {
-    /// Starts the message numbers at a random point, so that a late answer to an earlier process of
-    /// this node is not mistaken for an answer to this process.
+    /// Starts the ids of forwarded messages at a random point. After a restart, a leader's late
+    /// answer to an old message is then not mistaken for the answer to a new one.
     pub(super) fn new(random: u64) -> Self {
         let last = random % (u64::MAX / FORWARDS_MAX) * FORWARDS_MAX;
         Self { reads: Vec::new(), open: BTreeMap::new(), last }
@@ -49,8 +50,8 @@ impl ForwardedRequests {
         std::mem::take(&mut self.reads)
     }
 
-    /// Sends `what` to the leader `node` on behalf of `requests`. If `requests` is empty, the
-    /// answer is ignored.
+    /// Forwards `what` to the leader `node`, and remembers that the client `requests` wait for its
+    /// answer. If `requests` is empty, the answer will be ignored.
     pub(super) fn send(
         &mut self,
         node: NodeId,
@@ -67,12 +68,14 @@ impl ForwardedRequests {
         out.send(node, Message::Ask { ask, term, what });
     }
 
-    /// The receiver of the newest unanswered message, if there is one.
+    /// The leader to which this node sent its newest unanswered request; `None` if all forwarded
+    /// requests are answered.
     pub(super) fn awaited(&self) -> Option<NodeId> {
         self.open.values().next_back().map(|forward| forward.node)
     }
 
-    /// Removes the answered message number `ask`, and returns the requests that it was sent for.
+    /// Records that the leader has answered the forwarded message with the id `ask`. Returns the
+    /// client requests that waited for that answer.
     pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
         self.open.remove(&ask).map(|forward| forward.requests).unwrap_or_default()
     }

@@ -8,7 +8,8 @@ use crate::raft_mode::clients::{ClientRequests, lock_waiters};
 use crate::raft_mode::responder::RaftResponder;
 
 impl ClientRequests {
-    /// Answers the waiters of a lock claim that the leader reports as granted or ended.
+    /// Answers the clients that wait for a lock under the fencing `token`, after the leader has
+    /// reported that their request was granted or has ended.
     pub(in crate::raft_mode) fn on_claim_decided(
         &mut self,
         token: u64,
@@ -49,7 +50,8 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a waiting lock claim: with its token if it was granted, else with `LeaseLost`.
+    /// Answers a client that waits for a lock: with the fencing `token` if it got the lock, and
+    /// otherwise with a `LeaseLost` error.
     pub(super) fn decide(
         &mut self,
         id: RequestId,

@@ -27,11 +27,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// `PendingRequests`.
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
-    /// The waiting requests, ordered by their claim's token. A token may have several requests,
-    /// because a client that reconnects may repeat its claim before the old connection is closed.
+    /// The client requests that wait for a lock, each with the fencing token that identifies its
+    /// place in the lock's queue. A token may occur twice, because a client that reconnects may
+    /// repeat its request before the old connection is closed.
     waiting: BTreeSet<(u64, RequestId)>,
-    /// The claims, of any node's clients, that were granted or ended since the last
-    /// `take_decisions`.
+    /// The lock requests that were granted or ended since the last call of `take_decisions`,
+    /// including those of other nodes' clients.
     decisions: Vec<GrantEvent>,
     next_poll_at: Time,
 }
@@ -62,7 +63,7 @@ impl LockWaiters {
         self.waiting.clone()
     }
 
-    /// The requests that wait for the claim with this token.
+    /// The client requests that wait for a lock under the fencing `token`.
     pub(super) fn of(&self, token: u64) -> Vec<RequestId> {
         let id = |number| RequestId { connection: number, sequence: number };
         self.waiting.range((token, id(0))..=(token, id(u64::MAX))).map(|(_, id)| *id).collect()
@@ -76,8 +77,9 @@ impl LockWaiters {
     }
 }
 
-/// Looks up a lock claim: `Some(true)` if it holds the lock, `Some(false)` if it has ended, and
-/// `None` if it still waits or `state` is older than the claim.
+/// Looks up the request for the lock `name` that has the fencing `token`. Returns `Some(true)` if
+/// it holds the lock, and `Some(false)` if it has ended. Returns `None` if it still waits, or
+/// `state` does not include it yet.
 pub(in crate::raft_mode) fn is_granted(state: &State, name: &Key, token: u64) -> Option<bool> {
     match state.locks.is_held(name, token) {
         Some(true) => Some(true),

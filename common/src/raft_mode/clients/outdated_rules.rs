@@ -8,8 +8,9 @@ use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
 
-/// Returns the digest of the access rules under which a write was authorized, if those may be
-/// outdated. The leader accepts the write only if its own rules have the same digest.
+/// Returns the digest (hash) of the access rules with which this node authorized a write, if those
+/// rules may be outdated. The digest is sent with the write, and the leader accepts the write only
+/// if its own rules match.
 pub(super) fn rules_to_confirm(
     pending: &PendingRequest,
     replica: &Replica,
@@ -22,8 +23,8 @@ pub(super) fn rules_to_confirm(
     unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
 }
 
-/// Fails if the access rules that authorized a request may be outdated. This is for administrative
-/// requests, which carry no digest that the leader could check.
+/// Fails if this node authorized the request with access rules that may be outdated. Used for
+/// administrative requests: unlike writes, they carry no hash of the rules for the leader to check.
 pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result<(), Failure> {
     if pending.rules.is_some_and(|digest| digest != replica.rules_digest() || lags(replica)) {
         return Err(not_ready("the node lags, and may have outdated access rules"));
@@ -31,8 +32,9 @@ pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result
     Ok(())
 }
 
-/// Fails if a write was encoded without its etcd user (as before cluster version 3), and the
-/// cluster may have reached version 3 since. The leader could not check that user's permissions.
+/// Fails a write that lacks its etcd user name if the cluster may have reached version 3 by now.
+/// Writes encoded before that version omit the user, so the leader could not check the user's
+/// permissions.
 pub(super) fn check_omission(
     pending: &PendingRequest,
     replica: &Replica,

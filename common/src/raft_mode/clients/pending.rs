@@ -64,8 +64,8 @@ pub(super) struct PendingRequest {
     /// The newest feature that the request uses, which the leader must support; `None` if version 1
     /// suffices.
     pub(super) feature: Option<&'static VersionGatedFeature>,
-    /// The digest of the access rules that authorized the request; `None` if a change of the rules
-    /// need not stop it.
+    /// A hash of the access rules that authorized the request, to detect that they have changed
+    /// since; `None` if the request may proceed even then.
     pub(super) rules: Option<u64>,
     pub(super) etcd_user: Option<EtcdUser>,
     /// Whether the write's etcd user was left out, because entries can't name one before version 3.
@@ -74,13 +74,15 @@ pub(super) struct PendingRequest {
     pub(super) session: Option<u64>,
     /// For a linearizable read: the log index that this node must apply first.
     pub(super) index: Option<Index>,
-    /// For a lock claim: the lock's name, and the lease that the claim belongs to.
+    /// For a `lock` or `elect` request: the lock's name, and the lease under which it is to be
+    /// held.
     pub(super) lock: Option<(Key, LeaseId)>,
     /// For a lock claim: whether it has timed out, and is being withdrawn through the log.
     pub(super) is_withdrawn: bool,
     /// The term of the leader that is handling the request; `None` if no leader is.
     leader_term: Option<u64>,
-    /// Whether this write is a renewal that may have overtaken earlier writes of its connection.
+    /// Whether this write is a renewal, such as that of a lease, which may have been sent ahead of
+    /// its connection's earlier writes while a busy leader delayed them.
     has_overtaken: bool,
     /// The leader's revision after it applied the write; 0 until the leader has reported that.
     pub(super) applied_revision: u64,
@@ -166,7 +168,7 @@ impl PendingRequests {
     /// Removes a request that was answered or abandoned.
     pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.all.take(id)?;
-        // The next write may have waited for this one.
+        // A connection's writes are sent in order, so removing one may unblock the next.
         self.needs_routing |= matches!(pending.action, RequestDispatch::Write { .. });
         self.waiting.remove(&id);
         Some(pending)
@@ -205,8 +207,9 @@ impl PendingRequests {
         self.waiting.insert(id);
     }
 
-    /// Whether a write may go to the leader of `term` without breaking its connection's order: the
-    /// previous unanswered write, if any, must have gone to that leader.
+    /// Whether the write `request` may be sent to the leader of `term` without overtaking an
+    /// earlier write of its connection. That is so if the previous unanswered write went to the
+    /// same leader, or there is none.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let is_in_order =
             |earlier: &PendingRequest| !earlier.has_overtaken || earlier.leader_term != Some(term);
@@ -216,8 +219,9 @@ impl PendingRequests {
         write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// Marks a renewal that `overtakes` earlier writes of its connection. Later writes must still
-    /// wait for those earlier writes.
+    /// If `overtakes` is set, records that this renewal (as of a lease) was sent ahead of its
+    /// connection's earlier writes. The connection's later writes must still wait for those earlier
+    /// writes.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
@@ -261,7 +265,8 @@ impl PendingRequests {
         });
     }
 
-    /// Turns an applied write into a read, whose result becomes the write's reply.
+    /// Turns a write that the leader has applied into the read `query`, whose result is sent as the
+    /// write's reply. This delays the reply until this node has applied the write too.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
             pending.action = RequestDispatch::Read(query);
@@ -292,7 +297,8 @@ impl PendingRequests {
             return None;
         };
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
-        // Withdrawing a claim twice is harmless.
+        // `is_tagged` lets the write be retried, which is safe: withdrawing from a lock's queue
+        // twice is harmless.
         pending.action = RequestDispatch::Write { command, is_tagged: true };
         pending.is_withdrawn = true;
         pending.rules = None;
@@ -301,9 +307,9 @@ impl PendingRequests {
         Some(token)
     }
 
-    /// Cancels the read or lock claim with the client's id `name`, by letting it time out now. A
-    /// claim that a leader may be applying first gets time to be withdrawn. Returns whether the
-    /// request exists.
+    /// Cancels a read or a lock request by making it time out now. `name` is the id that the client
+    /// gave it. A lock request that the leader may be applying gets extra time, so that it can be
+    /// removed from the lock's queue. Returns whether the request was found.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
         let waits = |pending: &PendingRequest| {
