@@ -18,8 +18,8 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 
-/// A lagging member waits for a new snapshot if the existing one is too old. That requires the
-/// entries applied since to exceed a fraction of the snapshot's size: 1 divided by this number.
+/// A lagging member is sent the existing snapshot unless that is too old. It can count as too old
+/// only once the entries applied after it exceed the size of a new snapshot divided by this number.
 const OLD_SNAPSHOT_PARTS: u64 = 8;
 
 impl Raft {

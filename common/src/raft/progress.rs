@@ -119,8 +119,9 @@ impl FollowerProgress {
         self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
     }
 
-    /// The last log index that the member has, or will have from the snapshot in transit, as far as
-    /// the leader knows. It needs the entries after that.
+    /// The log index after which the member needs entries. It is the end of the snapshot in transit
+    /// if there is one, the leader's guess while it searches for where the logs match, and
+    /// otherwise the match index.
     pub(super) fn needs_after(&self) -> Index {
         match self.pace {
             ReplicationPace::Snapshot => self.snapshot_index,

@@ -49,9 +49,9 @@ impl Raft {
             self.become_follower(now, self.term, None, effects);
             return;
         }
-        // Send a heartbeat in the next flush. It also stands in for any lost message that tested
-        // where a member's log matches. Such a message is never resent, since it may be long and
-        // still in flight.
+        // Send a heartbeat in the next flush. Its answers also show whether the members' logs
+        // match, in case a probe (an `Append` that tests this) was lost. An unanswered probe is not
+        // resent, since it may be long and still in flight.
         leader.rounds.is_due = true;
         for progress in leader.progress.values_mut() {
             progress.messages = 0;

@@ -34,8 +34,8 @@ use crate::time::{Time, millis};
 /// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.
 const SINCE_VERSION: u32 = 4;
 
-/// The minimum time between two reports to the peers of which agents are connected to this node. So
-/// many agents that connect at once cause few reports.
+/// The minimum time between two reports that tell the peers which agents are connected to this
+/// node. It keeps the number of reports low when many agents connect at once.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// If this node has not reported its connected agents for this long, it resends the list to one

@@ -343,8 +343,8 @@ impl ClientRequests {
     /// Queues a request for another attempt, because the node that got it no longer leads and has
     /// not executed it.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // A term has only one leader, and that leader has just returned the request. So retry at
-        // once only if this node is already in a later term.
+        // The node that got the request no longer leads, and the request's term will have no other
+        // leader. So retry at once only if this node is already in a later term.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }

@@ -91,8 +91,8 @@ pub(super) struct FollowerLagGauge {
     /// The running measurement of this node's lag: the commit index when it began, and its start
     /// time. It ends when the node has stored and applied that entry.
     round: Option<(Index, Time)>,
-    /// When the node began to wait for committed entries that it lacks. Reset whenever entries
-    /// arrive or are applied.
+    /// When the node began to wait for committed entries that it lacks. Reset when it applies an
+    /// entry, and when a long message is arriving while its disk works.
     starved_since: Option<Time>,
     leaderless_since: Option<Time>,
     /// When the process resumed after a long pause, if that was recently.

@@ -210,8 +210,8 @@ impl Raft {
     }
 
     /// Returns whether the leader should now send a heartbeat for members to relay to observers,
-    /// and if so records it as sent. One is due in each election timeout, and when an observer's
-    /// source of entries `is_changed`.
+    /// and if so records it as sent. One is due in each election timeout, and whenever an observer
+    /// has been assigned another source of entries (`is_changed`).
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
         let timeout = self.config.election_timeout;
         let heartbeat = self.config.heartbeat_interval;

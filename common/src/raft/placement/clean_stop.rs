@@ -65,7 +65,7 @@ impl Raft {
 
     /// Announces this node's shutdown again if the leader has already confirmed it, but now needs
     /// this node for a change of the voters. The repetition voids the confirmation, so the leader
-    /// knows that the node will keep running.
+    /// knows that the node will keep running (rule 4 of this module).
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)

@@ -37,8 +37,9 @@ impl Raft {
         self.placement.probations.is_unreliable(now, member)
     }
 
-    /// Whether `member` has announced its shutdown, or has been disconnected from this node for
-    /// [`GONE_AFTER`]. Never true of this node. Clients are not directed to such a non-voter.
+    /// Whether `member` has announced its shutdown, or has had no connection to this node for
+    /// [`GONE_AFTER`] or since this node started. Never true of this node. Clients are not directed
+    /// to such a non-voter.
     pub(crate) fn is_gone(&self, now: Time, member: NodeId) -> bool {
         let unlinked_at = self.placement.probations.unlinked_at(member);
         let is_long = unlinked_at.is_none_or(|at| now.since(at) >= GONE_AFTER);
@@ -154,8 +155,8 @@ impl Raft {
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // Skip voters that support only cluster version 4. They would count this failure twice:
-            // now, and when `failed` reconnects to them.
+            // Skip voters that don't support cluster version 5. They would count this failure
+            // twice: now, and when `failed` reconnects to them.
             let is_notified = if members.is_voter(peer) {
                 self.supports(peer, 5)
             } else {
@@ -250,7 +251,8 @@ impl Raft {
         }
         let RaftRole::Leader(leader) = &self.role else { return };
         // A voter is reporting how long members were absent under the previous leader. Ignore the
-        // members that have worked under this leader since, unless they keep failing.
+        // members that have worked under this leader since, unless they still count as unreliable
+        // after a recent failure.
         listed.retain(|(node, _)| {
             let progress = leader.progress.get(node);
             progress.is_some_and(|progress| {
@@ -260,8 +262,9 @@ impl Raft {
         self.placement.absences.merge(listed);
     }
 
-    /// At each heartbeat of the leader: updates how long each member has been down, behind or
-    /// failing repeatedly. Sends these times to the voters, so that the next leader knows them.
+    /// At each heartbeat of the leader: updates how long each member has been down, behind, or
+    /// unreliable after a recent failure. Sends these times to the voters, so that the next leader
+    /// knows them.
     pub(in crate::raft) fn advance_absences(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let is_present = |node| {

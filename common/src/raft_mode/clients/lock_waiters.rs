@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
     /// The client requests that wait for a lock, each with the fencing token that identifies its
-    /// place in the lock's queue. A token may occur twice, because a client that reconnects may
+    /// place in the lock's queue. Several may share a token, because a client that reconnects may
     /// repeat its request before the old connection is closed.
     waiting: BTreeSet<(u64, RequestId)>,
     /// The lock requests that were granted or ended since the last call of `take_decisions`,

@@ -219,9 +219,9 @@ impl PendingRequests {
         write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// If `overtakes` is set, records that this renewal (as of a lease) was sent ahead of its
-    /// connection's earlier writes. The connection's later writes must still wait for those earlier
-    /// writes.
+    /// If `overtakes` is set, records that the request `id`, such as a lease renewal, was sent
+    /// ahead of its connection's earlier writes. The connection's later writes must still wait for
+    /// those earlier writes.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
