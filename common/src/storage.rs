@@ -111,7 +111,8 @@ pub enum StorageError {
     /// The files belong to a node with another name. Nothing was changed.
     #[error("it belongs to {0}")]
     OtherName(NodeName),
-    /// The files belong to another node, or a later version. Nothing was changed.
+    /// The files belong to another node, or were written by a later release. They were not
+    /// modified.
     #[error("{file}: {what}")]
     Foreign { file: String, what: &'static str },
     /// Data that the node may have acknowledged is unreadable. Nothing was changed.
@@ -129,7 +130,7 @@ impl StorageError {
 /// Why stored bytes can't be used. [`Self::at`] adds the file and the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StorageCorruption {
-    /// The bytes belong to another node, or a later version.
+    /// The bytes belong to another node, or were written by a later release.
     Foreign(&'static str),
     Damaged(&'static str),
 }
@@ -155,20 +156,23 @@ pub use MAINTENANCE_BYTES as UPKEEP_BYTES;
 pub enum FreeSpace {
     /// There is enough space for any write.
     Free,
-    /// The disk is full. This many bytes of the reserve are left for writes that can't be refused.
-    /// Votes have an additional reserve.
+    /// The disk is full. Of the log space that was reserved in advance, this many bytes are left
+    /// for writes that can't be refused. Raft's votes have separate reserved space.
     Reserve(u64),
-    /// Space is low, so only writes that store no new data are allowed. The rest is kept for the
-    /// next snapshots, without which the log could never be truncated.
+    /// Space is low, so only writes that add no data, such as deletes, are allowed. The remaining
+    /// space is kept for the next snapshots, without which the log could never be truncated.
     Tight,
 }
 
-/// The part of a full disk's reserve that clients can't use. It is kept for the entries that expire
-/// remembered writes. Without these, failed attempts to free space could block the cluster forever.
+/// How much of the log space that is reserved for a full disk is withheld from clients.
+///
+/// The outcomes of writes, even failed ones, are stored to answer retries. This space is for the
+/// log entries that expire them. Without it, failed attempts to free space could block the cluster
+/// forever.
 pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
-// The reserve is half a segment, less a header and the votes. Even the smallest must leave space
-// for clients.
+// The space reserved for a full disk is half a WAL segment, less a header and the space for Raft's
+// votes. Even with the smallest segments, `MAINTENANCE_BYTES` must leave some for clients.
 const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
 impl FreeSpace {
@@ -186,7 +190,7 @@ impl FreeSpace {
         }
     }
 
-    /// Deducts a write of `bytes` bytes from the reserve, if the disk is full.
+    /// If the disk is full, deducts a write of `bytes` bytes from the reserved space that is left.
     pub fn take(&mut self, bytes: u64) {
         if let Self::Reserve(left) = self {
             *left = left.saturating_sub(bytes);

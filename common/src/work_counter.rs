@@ -11,7 +11,8 @@ pub(crate) fn add(count: usize) {
     VISITED.set(VISITED.get() + count);
 }
 
-/// Runs `work`, and returns the number of rows and changes that it visited on this thread.
+/// Runs `work`, and returns how many stored rows and history entries it visited on this thread.
+/// Tests use this to check a cost without measuring time.
 pub(crate) fn of(work: impl FnOnce()) -> usize {
     let before = VISITED.get();
     work();

@@ -17,34 +17,38 @@ use crate::config::Config;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// A node counts as stalled after this long without progress. Shorter waits count as running time,
-/// so that leases end on time even with slow disks.
+/// A node that has had work for this long without making progress counts as stalled, and leases
+/// stop aging. Shorter delays are ignored, so that leases end on time even with slow disks.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
-/// A pause counts as a stall only after this many heartbeat intervals, because an idle leader takes
-/// just one step per interval.
+/// A node counts as stalled only after this many heartbeat intervals without progress. An idle
+/// leader wakes up just once per interval, which must not look like a stall.
 const STALL_HEARTBEATS_MIN: u32 = 3;
 
-/// Tracks a node's running time (monotonic time without stalls) and its wall clock, and derives the
-/// timestamps of log entries from them.
+/// The source of the timestamps in Raft log entries. It tracks the wall clock, and the *running
+/// time*: monotonic time minus the periods in which this node was stalled.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogClock {
     /// The time of the current step.
     pub(super) now: Time,
-    /// When the wall clock was last read, and its value in Unix milliseconds.
+    /// The last reading of the wall clock: its monotonic time, and its value in Unix milliseconds.
     wall: Option<(Time, u64)>,
-    /// The total time that this node has been stalled, up to `now`.
+    /// The total time for which this node has been stalled: it had work, but made no progress.
     stalled: Duration,
-    /// When this node began to wait for progress; `None` if it expects none, or has just made some.
+    /// The start of a possible stall: since when this node has had work without making progress.
+    /// `None` if it has no work, or has just made progress.
     waiting_since: Option<Time>,
-    /// For a leader: the running time at its election, and the log's clock at that moment.
+    /// The base of a leader's timestamps: this node's `running_time` when it was elected, and the
+    /// log timestamp in milliseconds from which it continues.
     leadership_start: (Time, u64),
-    /// This node's last contact with a leader (which may be itself): the monotonic time, the
-    /// running time, and the term.
+    /// This node's last contact with a Raft leader (which may be itself): the monotonic time, the
+    /// same moment without this node's stalls, and the leader's term.
     contact: Option<(Time, Time, u64)>,
-    /// The running time when this node last applied a timestamped entry or installed a snapshot.
+    /// When this node last applied a log entry with a timestamp, or installed a snapshot. Measured
+    /// in monotonic time without this node's stalls.
     stamped_at: Time,
-    /// How much of the running time since `stamped_at` the cluster is known to have had a leader.
+    /// For how long the cluster is known to have had a leader since this node last applied a
+    /// timestamped entry. This node's stalls are not counted.
     led_duration: Duration,
 }
 
@@ -61,25 +65,27 @@ impl LogClock {
         self.now = now;
     }
 
-    /// Starts timing a possible stall at the end of a batch, if this node leads or has unapplied
-    /// entries.
+    /// Called after each batch of events. If this node leads or has unapplied log entries, starts
+    /// timing how long it makes no progress, in order to detect a stall.
     pub(super) fn end_batch(&mut self, now: Time, has_unapplied: bool, leads: bool) {
         let since = self.waiting_since.filter(|_| has_unapplied);
         self.waiting_since = (has_unapplied || leads).then(|| since.unwrap_or(now));
     }
 
-    /// Ends the wait for progress, because an entry was applied or a snapshot installed.
+    /// Stops timing a possible stall, because this node has applied a log entry or installed a
+    /// snapshot.
     pub(super) fn on_progress(&mut self) {
         self.waiting_since = None;
     }
 
-    /// The monotonic time of the current step, minus all of this node's stalls.
+    /// The current monotonic time, minus the periods in which this node was stalled. Leases age by
+    /// this time, so that a stall does not make them expire.
     pub(super) fn running_time(&self) -> Time {
         self.running_time_at(self.now)
     }
 
-    /// Converts a monotonic time to running time. For a past moment, the result is too low by the
-    /// stalls since then.
+    /// Subtracts the total time that this node has been stalled from the monotonic time `at`. If
+    /// `at` is in the past, later stalls are subtracted too, so the result may be too low.
     fn running_time_at(&self, at: Time) -> Time {
         Time(at.0.saturating_sub(self.stalled))
     }
@@ -89,12 +95,14 @@ impl LogClock {
         self.led_duration = Duration::ZERO;
     }
 
-    /// Records a contact with the leader of `term`. If the contact ends an outage (a period without
-    /// a leader), returns the outage's length in running time.
+    /// Records a contact with the leader of `term`. If the gap since the previous contact was an
+    /// outage (a period without a leader), returns its length, without this node's stalls.
     ///
-    /// A gap between two contacts is an outage if the term has changed. So is a gap above the
-    /// election timeout, because a node that was frozen may hear old heartbeats of a leader that is
-    /// gone. Gaps of up to two heartbeat intervals, as in a leadership transfer, never count.
+    /// A gap of up to two heartbeat intervals, as in a leadership transfer, is never an outage. A
+    /// longer gap is an outage in two cases:
+    /// - The term has changed.
+    /// - The gap exceeds the election timeout. The term may be unchanged then, because a node that
+    ///   was frozen can receive old heartbeats of a leader that is gone.
     pub(super) fn on_contact(&mut self, at: Time, term: u64, config: &Config) -> Option<Duration> {
         let (before, running_before, term_before) = self.contact.unwrap_or_default();
         let running = self.running_time_at(at).max(running_before);
@@ -111,15 +119,16 @@ impl LogClock {
         self.contact.is_some_and(|(.., contact_term)| contact_term == term)
     }
 
-    /// Estimates how far the log's clock has advanced since the last applied entry. The estimate is
-    /// too high if the leader has stalled on entries that this node lacks.
+    /// Estimates how many milliseconds the leader's clock for log timestamps has advanced since the
+    /// last applied entry. That clock stops while the leader is stalled, so the estimate is too
+    /// high after a stall that this node has not seen.
     pub(super) fn led_ms(&self) -> u64 {
         millis(self.led_duration)
     }
 
-    /// Makes a new leader continue the log's clock from `log_ms`, its last known value. The time
-    /// without a leader is skipped, so an election may prolong a lease but never ends one early
-    /// (T1).
+    /// Makes a new leader continue the timestamps of log entries from `log_ms`, their last known
+    /// value. The time without a leader is skipped, so an election may prolong a lease but never
+    /// ends one early (T1).
     pub(super) fn begin_leadership(&mut self, now: Time, log_ms: u64) {
         self.leadership_start = (self.running_time_at(now), log_ms);
     }
@@ -129,7 +138,8 @@ impl LogClock {
         unix_ms.saturating_add(millis(self.now.since(read_at)))
     }
 
-    /// The timestamp for a new log entry: the log's clock and the wall clock.
+    /// The timestamp for a new log entry. It has the wall clock, and the time by which leases
+    /// expire, which stands still while the leader is stalled or there is none.
     pub(super) fn stamp(&self) -> Stamp {
         let (since, log_ms) = self.leadership_start;
         let log_ms = log_ms.saturating_add(millis(self.running_time().since(since)));

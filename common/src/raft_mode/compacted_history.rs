@@ -19,30 +19,34 @@ use crate::time::Time;
 /// Compacted history is kept at most this long. A reader that needs it for longer can't keep up.
 const AGE_MAX: Duration = Duration::from_mins(5);
 
-/// How long a reader may pause between two pages, or before it resumes a watch, without losing the
-/// history that it needs.
+/// How long compacted history is kept for a client that pauses between two pages of a list, or
+/// before it resumes a watch.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The most compactions whose history is kept. Each needs a clone of the state, which pins memory.
+/// The most compactions whose removed history is kept in memory for running watches and lists. Each
+/// needs a clone of the state, which pins memory.
 const COMPACTIONS_MAX: usize = 1_024;
 
-/// The compacted history that is kept for readers, the oldest first.
+/// History that was compacted, but is kept in memory for the watches and paginated lists that still
+/// read it.
 ///
-/// Invariant: the revisions of `all` ascend, and do not overlap.
+/// Invariant: the revision ranges in `all` ascend, and do not overlap.
 #[derive(Debug, Default)]
 pub(super) struct HistoryRetention {
     all: VecDeque<RetainedHistory>,
-    /// The total bytes of history that have been freed from the replicated state.
+    /// The total bytes of compacted history that the replicated state has freed. The growth of this
+    /// counter shows how much memory an older clone of the state keeps alive.
     swept_bytes: u64,
-    /// When a watch that may pause and resume was last open.
+    /// When this node last had an open watch whose client may pause, and resume at an earlier
+    /// revision.
     watched_at: Option<Time>,
-    /// When a watch last needed any of the history in `all`.
+    /// When a watch last needed any of the compacted history that is kept in memory.
     needed_at: Time,
 }
 
 #[derive(Debug)]
 struct RetainedHistory {
-    /// The revisions that this compaction removed, and that `state` can still serve.
+    /// The revisions that one compaction removed. They are still readable in the clone `state`.
     revisions: Range<u64>,
     state: State,
     since: Time,
@@ -50,8 +54,9 @@ struct RetainedHistory {
 }
 
 impl HistoryRetention {
-    /// Keeps a clone of `state` if the entry just applied has compacted history. `floor` is the
-    /// oldest revision that was readable before that entry.
+    /// If the log entry just applied has compacted the history, keeps a clone of `state` in which
+    /// running watches and lists can still read the removed revisions. `floor` is the oldest
+    /// revision that was readable before that entry.
     pub(super) fn on_applied(&mut self, now: Time, floor: u64, state: &State) {
         let revisions = floor..state.history.floor();
         if !revisions.is_empty() {
@@ -70,8 +75,8 @@ impl HistoryRetention {
         self.swept_bytes += bytes;
     }
 
-    /// Records that a watch is open whose client may drop events, and later resume at their
-    /// revision. For such a watch, history is kept for a while even after all its events were sent.
+    /// Records that a watch is open whose client may discard events and request them again later.
+    /// Compacted history is then kept for a while, even after all its events were sent.
     pub(super) fn on_watched(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
         self.watched_at = Some(now);
         let ends = self.all.front().zip(self.all.back());
@@ -81,16 +86,17 @@ impl HistoryRetention {
         }
     }
 
-    /// Returns a retained state that can still serve the compacted `revision`, if there is one.
+    /// Returns a clone of the state in which the compacted `revision` is still readable, if one was
+    /// kept.
     pub(super) fn with(&self, revision: u64) -> Option<&State> {
         let found =
             self.all.get(self.all.partition_point(|kept| kept.revisions.end <= revision))?;
         found.revisions.contains(&revision).then_some(&found.state)
     }
 
-    /// Drops the oldest retained history while no reader needs it, or while it exceeds a limit. A
-    /// reader may pin the history that existed at the compaction, plus `extra_bytes` of later
-    /// changes.
+    /// Drops the clones of the state that keep compacted history readable, the oldest first. Stops
+    /// at the first clone that a watch or list needs and that is within the limits. A clone may
+    /// keep alive its own history, plus `extra_bytes` of later changes.
     pub(super) fn release(
         &mut self,
         now: Time,
@@ -111,7 +117,8 @@ impl HistoryRetention {
             {
                 break;
             }
-            // A clone is cheap to drop here if no history was freed since it was made.
+            // If the live state has freed no history since this clone was made, they still share
+            // it, so the clone is cheap to drop here. Otherwise a background job drops it.
             garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
         }
         if !garbage.is_empty() {

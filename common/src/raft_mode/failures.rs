@@ -12,7 +12,8 @@ pub(super) fn leader_lost() -> Failure {
     Failure { applied: Some(Applied::Unknown), ..failure }
 }
 
-/// Returns the failure for a prefix that can't change its mode, because `holder` has keys with it.
+/// The failure for a request to change a prefix's replication mode, when keys with that prefix
+/// already exist on `holder`.
 pub fn has_keys(holder: &str) -> Failure {
     let message =
         format!("{holder} has keys with that prefix, and existing keys can't change mode");
@@ -20,8 +21,8 @@ pub fn has_keys(holder: &str) -> Failure {
         .with_hint("delete them first: distdbctl delete --prefix PREFIX")
 }
 
-/// Returns the failure for a mode change that timed out waiting for the members `names`, which may
-/// hold keys with `prefix`.
+/// The failure for a change of the replication mode of `prefix` that timed out. `names` are the
+/// members that did not confirm that they have no keys with the prefix.
 pub fn awaits(prefix: &str, names: &[String]) -> Failure {
     if names.is_empty() {
         let message = "timed out waiting for the members to agree; nothing was changed";

@@ -72,7 +72,8 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    /// Bundles this state with the other parts that a leader needs during one step.
+    /// Returns the context on which the leader's operations are called. It borrows this state and
+    /// the arguments while one event is handled.
     pub(super) fn step_context<'a>(
         &'a mut self,
         replica: &'a mut Replica,
@@ -94,7 +95,8 @@ impl Leadership {
         self.last_forwarded.remove(&peer);
     }
 
-    /// Stores the leader's refusal of a newcomer that contacted this member, until it asks again.
+    /// Stores the leader's refusal of a join request that this member forwarded. The joining node
+    /// gets the refusal when it asks again.
     pub(super) fn on_join_refused(&mut self, newcomer: Newcomer, refusal: Refusal) {
         self.joining.on_refused(newcomer, refusal);
     }
@@ -103,8 +105,8 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether [`LeaderStepContext::end_trials`] or [`LeaderStepContext::maintain_leases`] has
-    /// something to do right now.
+    /// Whether the leader has work to do right now: deciding a waiting change of the voters, asking
+    /// the voters when leases were last renewed, or expiring leases.
     pub(super) fn has_work(&self, now: Time, replica: &Replica) -> bool {
         self.trials.first_ended(now, replica.raft()).is_some() || self.leases.has_work(replica)
     }
@@ -114,20 +116,22 @@ impl Leadership {
         self.admission.is_over_quota(replica)
     }
 
-    /// The total size of the writes that this leader holds back and has yet to propose.
+    /// The total size of the writes that this leader has accepted but delays proposing, for example
+    /// during a leadership transfer.
     pub(super) fn held_bytes(&self) -> u64 {
         self.handover.held_bytes()
     }
 }
 
-/// Whether a leader holds back at least some new writes: during a leadership transfer (R27), until
-/// its disk catches up, or while too many `keep_value` copies are unapplied.
+/// Whether a leader delays at least some new writes. It does so during a leadership transfer (R27),
+/// before it stops, while its disk lags, or while unapplied `keep_value` writes have too many
+/// stored bytes to copy.
 pub(super) fn holds_writes(replica: &Replica) -> bool {
     replica.has_copy_backlog() || holds_all_writes(replica.raft())
 }
 
-/// Whether a leader holds back even the writes that copy no values: it is transferring leadership,
-/// is about to stop, or has too much waiting for its disk.
+/// Whether a leader delays new writes of any kind: it is transferring leadership, is about to stop,
+/// or has too many log bytes waiting for its disk.
 pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
@@ -171,8 +175,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Executes a request that `node` has forwarded, or passes it back if this node does not lead
-    /// in `term`.
+    /// Executes a request that `node` has forwarded. Answers `NotLeader` if this node is not the
+    /// leader in `term`.
     pub(super) fn on_forwarded(
         &mut self,
         now: Time,
@@ -236,8 +240,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Refuses a write with `failure`. If the write repeats one that was already applied, replies
-    /// with the remembered outcome instead.
+    /// Refuses a write with `failure`. But if the write is a retry of one that was already applied,
+    /// replies with the stored outcome of the original.
     fn refuse_write(&mut self, command: &Bytes, requester: LeaderRequestOrigin, failure: Failure) {
         let state = self.replica.state();
         let answered = match state.recall(command) {
@@ -258,7 +262,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes lease renewals again that are still unapplied after half of their lease's TTL.
+    /// Proposes a lease renewal a second time if its log entry is still unapplied after half of the
+    /// TTL. Otherwise the lease could expire while its client waits for the answer.
     pub(super) fn repeat_renewals(&mut self) {
         let Self { parts, replica, effects, .. } = self;
         let has_space = |command: &Bytes| {
@@ -278,15 +283,15 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Polls the voters about leases whose renewals are not logged, and proposes to end the expired
-    /// ones.
+    /// Maintains the leases whose renewals are kept only in memory: exchanges renewal times with
+    /// the voters, and proposes a log entry that ends the expired leases.
     pub(super) fn maintain_leases(&mut self) {
         self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        // If the disk has no space to list the expired leases, one short entry can turn all leases
-        // into logged ones, which expire by the log's clock. A live lease could then not be renewed
-        // on the full disk, so all must have expired.
+        // The entry that lists the expired leases may not fit on a full disk. The short `LogLeases`
+        // entry makes all leases expire by log timestamps instead. But renewals then need log
+        // entries, which a full disk refuses. So use it only if all have expired.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
@@ -308,8 +313,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Answers the proposals that the applied entry `id` decides. `result` is the outcome of the
-    /// entry's command, and whether the command was a duplicate.
+    /// Answers the proposals whose outcome is known now that the log entry `id` is applied.
+    /// `result` is the outcome of the entry's command, and whether the command was a duplicate.
     pub(super) fn on_applied(
         &mut self,
         id: EntryId,
@@ -336,8 +341,8 @@ impl LeaderStepContext<'_> {
         self.pass_back_outdated(id, when);
     }
 
-    /// Handles the proposals up to `last`, which a snapshot has skipped: their outcomes are
-    /// unknown.
+    /// Handles this node's pending proposals up to `last`, after it has installed a snapshot
+    /// instead of applying those entries. Their outcomes are therefore unknown.
     pub(super) fn on_skipped(&mut self, last: EntryId) {
         while let Some((_, PendingProposal { requester, .. })) =
             self.parts.proposals.take_up_to(last.index)
@@ -363,7 +368,8 @@ impl LeaderStepContext<'_> {
             self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
             for QueuedRead(reader, leases) in readers {
                 if let LeaderRequestOrigin::Peer { node, .. } = reader {
-                    // The follower serves the read only after it has learned the commit index.
+                    // Send the commit index to the follower, which needs it to apply the entries
+                    // that its read waits for.
                     self.replica.raft_mut().tell_commit(node);
                 }
                 match leases {
@@ -374,8 +380,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Passes the waiting reads and lease renewals back after this node has lost its leadership.
-    /// They are safe to repeat at the next leader.
+    /// Answers the waiting reads and lease renewals with `NotLeader`, after this node has lost its
+    /// leadership. They are safe to repeat at the next leader.
     pub(super) fn resign(&mut self) {
         let readers = self.parts.rounds.take_all().map(|QueuedRead(reader, _)| reader);
         for requester in readers.chain(self.parts.leases.resign()) {
@@ -384,8 +390,8 @@ impl LeaderStepContext<'_> {
         self.await_successor();
     }
 
-    /// Passes the held writes and the waiting voter changes back, so that the next leader gets
-    /// them.
+    /// Answers the delayed writes and the waiting changes of the voters with `NotLeader`, so that
+    /// they are sent again to the next leader.
     pub(super) fn await_successor(&mut self) {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
@@ -403,8 +409,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Fails a leadership transfer that has timed out, and proposes the held writes as soon as this
-    /// leader accepts writes again. Returns whether it has released them.
+    /// Fails the requests for a leadership transfer that has timed out. Then, if this leader
+    /// accepts writes again, resumes the writes that it had delayed, and returns `true`.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {
@@ -484,8 +490,10 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Plans and executes an administrative request, such as a membership change. `trial` is the
-    /// index of the empty entry that tested the new voters, if that has been done.
+    /// Plans and executes an administrative request, such as a membership change.
+    ///
+    /// Before the voters change, the leader may append an empty entry to test that the new voters
+    /// can store it. `trial` is the index of that entry, once the test has ended.
     fn lead(
         &mut self,
         now: Time,

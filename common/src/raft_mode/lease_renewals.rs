@@ -10,21 +10,24 @@ use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
 use crate::time::{Time, millis};
 
-/// When each unlogged lease was last renewed, as far as this node knows. The times are in running
-/// time, which excludes stalls.
+/// When each lease was last renewed, as far as this node knows. It covers the leases whose renewals
+/// are not written to the log. The times are monotonic, without this node's stalls.
 ///
-/// Invariants: a lease's age never exceeds the time since a renewal that this node has acknowledged
-/// or applied, even before a restart. `renewed` has only leases that exist in the state.
+/// Invariants:
+/// - A lease's recorded renewal is never older than one that this node has acknowledged or applied,
+///   even before a restart.
+/// - `renewed` has only leases that exist in the state.
 #[derive(Debug, Default)]
 pub(super) struct LeaseRenewalTimes {
     renewed: BTreeMap<LeaseId, Time>,
-    /// The renewal time of every lease that is not in `renewed`; `None` before the first step.
+    /// The assumed time of the last renewal for every lease that is not in `renewed`. `None` until
+    /// the node handles its first event after starting.
     all_renewed: Option<Time>,
 }
 
 impl LeaseRenewalTimes {
-    /// At the first step, counts all leases as just renewed: before the restart, this node may have
-    /// acknowledged a renewal of any of them. Spec: Restart.
+    /// The first call after a restart counts all leases as just renewed. Renewals are kept only in
+    /// memory, so this node may have acknowledged one and lost it. Spec: Restart.
     pub(super) fn begin_step(&mut self, now: Time) {
         self.all_renewed.get_or_insert(now);
     }
@@ -46,9 +49,9 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// Updates the leases that the applied command has changed: an unlogged lease counts as just
-    /// renewed, and any other is forgotten. This also covers a renewal that reached this node
-    /// before the lease's grant did.
+    /// Updates the renewal times of the leases that the applied command has changed. A lease that
+    /// is renewed in memory counts as just renewed; any other is removed. So nothing is lost if
+    /// this node ignored a renewal that arrived before the lease's grant.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {
             if leases.unlogged(lease).is_some() {
@@ -64,8 +67,10 @@ impl LeaseRenewalTimes {
         now.since(self.renewed.get(&lease).copied().or(self.all_renewed).unwrap_or(now))
     }
 
-    /// Handles a leader's poll. Returns the leases' ages in milliseconds for `Recall`, an empty
-    /// list for `Remember`, and `None` if this node must not answer. Spec: Remember, Recall.
+    /// Handles the leader's request to record lease renewals (`Remember`) or to report them
+    /// (`Recall`). For `Recall`, returns the milliseconds since each lease's last renewal; for
+    /// `Remember`, an empty list. Returns `None` if this node must not answer. Spec: Remember,
+    /// Recall.
     pub(super) fn on_poll(
         &mut self,
         now: Time,
@@ -73,8 +78,8 @@ impl LeaseRenewalTimes {
         raft: &Raft,
         leases: &Leases,
     ) -> Option<Vec<u64>> {
-        // Ignore a deposed leader: its successor may already have asked this node for the ages
-        // (T4).
+        // Ignore a deposed leader. The new leader may already have collected this node's renewal
+        // times, and would miss a renewal that is acknowledged now (T4).
         if poll.term.0 < raft.term() {
             return None;
         }
@@ -87,8 +92,8 @@ impl LeaseRenewalTimes {
                 Some(Vec::new())
             }
             LeaseQuestion::Recall { applied } => {
-                // An unknown lease is reported with age 0. So a lagging node must not answer, or it
-                // would prolong the leases that it lacks at every election.
+                // A lease that this node does not know is reported as just renewed. So a lagging
+                // node must not answer, or each election would prolong the leases that it lacks.
                 let knows = raft.applied_index() >= applied.0 || poll.leases.iter().all(is_known);
                 let age = |lease: &LeaseId| {
                     if is_known(lease) { millis(self.age(now, *lease)) } else { 0 }

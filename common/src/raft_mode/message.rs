@@ -36,9 +36,9 @@ pub enum Message {
     Ask {
         /// The sender's number for this request, which the answer repeats.
         ask: u64,
-        /// The term in which the sender believes the receiver to lead. In any other term, the
-        /// receiver passes the request back. For an [`Ask::Read`], the term also counts as the
-        /// sender's confirmation of that leadership.
+        /// The term in which the sender believes the receiver to be the leader. If that is wrong,
+        /// the receiver answers `NotLeader`. For an [`Ask::Read`], this also counts as the sender's
+        /// acknowledgement of the leader, which a linearizable read needs.
         term: Term,
         what: Ask,
     },
@@ -52,22 +52,24 @@ pub enum Message {
     Join(Newcomer),
     /// The leader refuses a join request that the receiver has forwarded.
     JoinRefused(Box<Newcomer>, Refusal),
-    /// A lagging node asks whether a lock claim was granted or has ended. From version 3 on.
+    /// A lagging node asks the leader whether its client's queued request `token` for the lock
+    /// `name` was granted or has ended. Needs cluster version 3.
     AskClaim { name: Key, token: u64 },
-    /// The answer to `AskClaim`: at `revision`, the claim holds the lock or has ended. A claim that
-    /// still waits gets no answer.
+    /// The answer to `AskClaim`: as of `revision`, the lock request `token` was granted, or has
+    /// ended without the lock. Nothing is sent while the request is still queued.
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
-    /// The leader asks a voter to remember or report lease renewals. From version 3 on.
+    /// The leader asks a voter to keep lease renewals in memory, or to report the ones it has kept.
+    /// Needs cluster version 3.
     LeasePoll(LeasePoll),
-    /// A voter's answer to a `LeasePoll`. For a `Recall`, `ages_ms` has the time since each lease
-    /// was renewed; otherwise it is empty.
+    /// A voter's answer to a `LeasePoll`. If the leader asked for renewal times, `ages_ms` has the
+    /// time since each lease was last renewed; otherwise it is empty.
     LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
-    /// The agents that are connected to the sender, each as the index of the entry that enrolled
-    /// it. It is sent to every peer whose hello announces version 4.
+    /// Lists the agents that are connected to the sender. Each is identified by the index of the
+    /// log entry that enrolled it. Sent to every peer that supports cluster version 4.
     #[doc(hidden)]
     ConnectedAgents(BTreeSet<u64>),
-    /// Asks the leader to enrol an agent in place of another with the same name, if that one has
-    /// been away for the given milliseconds. From version 4 on.
+    /// Asks the leader to enrol an agent under a name that another agent has. The old agent is
+    /// replaced only if it has been away for the given milliseconds. Needs cluster version 4.
     #[doc(hidden)]
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
 }
@@ -76,7 +78,8 @@ pub enum Message {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePoll {
     pub term: Term,
-    /// Identifies the poll. The leader counts from 1 in each term.
+    /// The sequence number of this request, which the voters' answers repeat. It starts at 1 in
+    /// each term.
     pub number: u64,
     pub question: LeaseQuestion,
     pub leases: Vec<LeaseId>,
@@ -87,8 +90,8 @@ pub struct LeasePoll {
 pub enum LeaseQuestion {
     /// The voter should record the leases as just renewed.
     Remember,
-    /// The voter should report how long ago each lease was renewed. All of the leases exist in the
-    /// state after the entry `applied`.
+    /// The voter should report how long ago each listed lease was renewed. A voter that has applied
+    /// the log up to `applied` has seen the grants of all these leases.
     Recall { applied: Index },
 }
 
@@ -119,10 +122,11 @@ pub enum Ask {
     Read,
     /// Execute an administrative request, such as a membership change.
     Lead(Box<Request>),
-    /// Like `Propose`, but only if the leader's access rules have the digest `rules`. From version
-    /// 3 on.
+    /// Append `command` to the log, but only if the leader's access rules have the digest `rules`.
+    /// This shows that the sender checked the write against current rules. Needs cluster version 3.
     ProposeUnder { rules: u64, command: Bytes },
-    /// Like `Read`, and also report the remaining time of these leases. From version 3 on.
+    /// Report the read index for a linearizable read, and the remaining TTLs of these leases. Needs
+    /// cluster version 3.
     LeaseTimes(LeaseRange),
 }
 
@@ -156,13 +160,17 @@ pub enum Answered {
         hint: Option<Box<str>>,
         retry_after_ms: Option<u64>,
     },
-    /// The cluster's number of voters and its version, after a request to change them.
+    /// The answer to a change of the cluster's settings: the resulting target number of voters, and
+    /// the cluster version.
     Settings(Settings),
-    /// Like `ReadAt`, with the remaining milliseconds of each requested lease, ordered by id.
+    /// The read index for a linearizable read, and the remaining milliseconds of each requested
+    /// lease, ordered by lease id.
     LeaseTimes(Index, Vec<(LeaseId, u64)>),
-    /// The result of `member_prune`. From version 3 on.
+    /// The result of a `member_prune` request, which removes absent members. Needs cluster version
+    /// 3.
     Pruned(Pruned),
-    /// The result of `leader_zone`. From version 3 on.
+    /// The result of a `leader_zone` request: the zone in which the leader should preferably run.
+    /// Needs cluster version 3.
     LeaderZone(PreferredZone),
 }
 

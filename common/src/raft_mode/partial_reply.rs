@@ -5,15 +5,16 @@ use crate::ops::reply::{Header, List};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 
-/// Whether a successful request yields a complete reply, or a [`RaftReplyPart`] that the node
-/// completes. A failure is always a complete reply.
+/// How raft mode returns the result of a successful request: as a finished reply, or as a
+/// [`RaftReplyPart`] from which the caller builds the reply. A failure is always a finished reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FullOrPartialReply {
     Reply,
     Partial,
 }
 
-/// Raft mode's result for a successful request, from which the node has yet to build the reply.
+/// Raft mode's contribution to a reply that its caller finishes, such as the raft-mode keys of a
+/// list that spans several replication modes.
 #[derive(Debug)]
 pub(crate) struct RaftReplyPart {
     pub(crate) request: RequestId,

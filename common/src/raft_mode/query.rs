@@ -22,14 +22,17 @@ use crate::raft_mode::state_reads::look_up;
 pub(super) enum StateQuery {
     /// A client's read request.
     Client(Request),
-    /// A client's read of leases, with the milliseconds that the leader says each lease has left.
+    /// A client's request to show or list leases, with each lease's remaining milliseconds as
+    /// reported by the leader.
     Timed(Request, Vec<(LeaseId, u64)>),
-    /// Reads the mode table once the mode change at this log index is decided. `None` is for a
-    /// repeated request, which has nothing to wait for.
+    /// Builds the reply to a change of a prefix's replication mode, once the change that began at
+    /// this log index has succeeded or failed. `None` is for a repeated request, which need not
+    /// wait.
     ModesSet(Option<u64>),
-    /// Reads the mode table after a `mode_set` that was applied at this revision.
+    /// Builds the reply to a `mode_set` request that was applied at this revision: the replication
+    /// mode of each prefix.
     ModeSetAt(u64),
-    /// Reads the access rules after they were changed.
+    /// Builds the reply to a change of the access rules, which lists the new rules.
     RulesSet,
 }
 
@@ -61,8 +64,9 @@ impl StateQuery {
         }
     }
 
-    /// The leases whose remaining times this query needs from the leader. Returns `None` if it
-    /// shows no leases, or before cluster version 3, where every node knows the times from the log.
+    /// The leases whose remaining TTLs this query must fetch from the leader. Returns `None` if the
+    /// query is not about leases. Also returns `None` before cluster version 3, where renewals are
+    /// in the log, so that every node knows the TTLs.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
     pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
         let (start, count) = match self {
@@ -73,8 +77,8 @@ impl StateQuery {
         (replica.raft().version() >= 3).then_some(LeaseRange { start, count })
     }
 
-    /// Returns the lock's name, if this query waits for a new holder and the holder has not changed
-    /// yet.
+    /// If this is a `leader` request that must keep waiting because its lock still has the same
+    /// holder, returns the lock's name.
     pub(super) fn holder_awaited(&self, state: &State) -> Option<&Key> {
         let Self::Client(Request::Leader(Leader { name, after: Some(after), .. })) = self else {
             return None;
@@ -83,7 +87,8 @@ impl StateQuery {
         (token == *after).then_some(name)
     }
 
-    /// Whether this query waits for a mode change that is still undecided in `state`.
+    /// Whether this query waits for a change of a prefix's replication mode that has neither
+    /// succeeded nor failed yet in `state`.
     pub(super) fn awaits_change(&self, state: &State) -> bool {
         let open = state.modes.open_change().map(|change| change.index);
         matches!(self, Self::ModesSet(Some(change)) if open == Some(*change))
@@ -122,8 +127,8 @@ pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure>
     Err(Failure::bad_request(message).with_hint("start a new session or watch"))
 }
 
-/// Fails if the mode change that began at the log `index` was refused, timed out, or was followed
-/// by another change before this node saw its result.
+/// Checks the result of the change of a prefix's replication mode that began at the log `index`.
+/// Fails if the change was refused or timed out, or if a later change has overwritten its result.
 fn check_changed(replica: &Replica, index: Option<u64>) -> Result<(), Failure> {
     let Some(index) = index else { return Ok(()) };
     let Some(change) = replica.state().modes.change().filter(|change| change.index == index) else {

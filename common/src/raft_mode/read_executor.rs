@@ -26,18 +26,20 @@ use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::term::Stamp;
 use crate::time::Time;
 
-/// The most reads that run as background jobs at once. Each connection may run only one, so that it
-/// can't hold up the others.
+/// The most reads that run as background jobs at once. Each client connection may run only one, so
+/// that it can't delay the reads of other connections.
 const RUNNING_MAX: usize = 4;
 
-/// The most expensive reads that may wait to be run. Each keeps a clone of the state in memory.
+/// The limit for expensive reads that wait for a background job. Each keeps a clone of the state in
+/// memory.
 const WAITING_MAX: usize = 1_024;
 
-/// A read becomes a background job if it costs more than a step's budget divided by this number,
-/// because one step may answer many reads.
+/// How many reads are assumed to share the work budget of one event loop iteration. A read that
+/// costs more than its share runs as a background job.
 const READS_PER_STEP: u64 = 5;
 
-/// A read's outcome, and the rows that a sorted scan has ordered, to be cached for its next page.
+/// A read's outcome. A sorted scan also returns its sorted rows, which are cached for its next
+/// page.
 type ReadResult = (Result<Reply, Failure>, Option<Arc<CachedSortedScan>>);
 
 #[derive(Debug, Default)]
@@ -45,7 +47,8 @@ pub(super) struct ReadExecutor {
     waiting: VecDeque<(ReadRecipient, Request, State)>,
     running: Vec<RunningRead>,
     pages: PaginationCache,
-    /// The results from which the node builds replies. It collects them after each step.
+    /// The results of reads that are not finished replies yet. The caller of raft mode collects
+    /// them after each event, and builds the replies.
     partial_replies: Vec<RaftReplyPart>,
 }
 
@@ -113,8 +116,8 @@ impl ReadExecutor {
         }
     }
 
-    /// Answers the reads whose background jobs have finished, and starts jobs for the waiting
-    /// reads.
+    /// Answers the expensive reads whose background jobs have finished, and starts jobs for the
+    /// reads that are queued.
     pub(super) fn advance_jobs(&mut self, replica: &mut Replica, effects: &mut Effects) {
         for job in std::mem::take(&mut self.running) {
             match job.found.take() {
@@ -135,13 +138,15 @@ impl ReadExecutor {
         self.pages.expire(replica.now(), replica.jobs());
     }
 
-    /// Notes that a client will ask for the rest of a truncated page. `rest` is the page's
-    /// revision, and whether the page was empty.
+    /// Records that a reply was truncated, so that its revision stays readable for the client's
+    /// request for the next page. `rest` is that revision, and whether the truncated page was
+    /// empty.
     pub(super) fn expect_rest(&mut self, now: Time, rest: (u64, bool)) {
         self.pages.expect(now, rest);
     }
 
-    /// Whether an unanswered read, or the next page of a list, may need one of `revisions`.
+    /// Whether an unanswered read, or the next page of a list, may need one of `revisions`. If so,
+    /// their history must stay in memory after a compaction.
     pub(super) fn continues_within(&self, revisions: &Range<u64>) -> bool {
         self.pages.expects(revisions.clone())
             || self.readers().any(|reader| revisions.contains(&reader.revision))

@@ -7,17 +7,20 @@ use crate::ops::request::Request;
 use crate::raft_mode::replica::Replica;
 use crate::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
 
-/// A longer command is not decoded, and so never treated as a renewal. A renewal holds little more
-/// than the names of a user and a node.
+/// The size limit for a command to be recognized as a lease renewal; longer commands are not even
+/// decoded. A renewal holds little more than the names of a user and a node.
 pub(super) const RENEWAL_BYTES_MAX: usize = 1_024;
 
-/// How many bytes renewals may add beyond the log's backlog limits. The last ordinary write that
-/// was admitted may already have used half of this.
+/// By how many bytes lease renewals may exceed the leader's limits on unsynced and unapplied log
+/// entries. It is two maximal entries, because the last ordinary write may already have exceeded
+/// the limits by one.
 const EXCESS_BYTES_MAX: u64 = 2 * ENTRY_BYTES_MAX as u64;
 
-/// Whether `command` is a renewal that this leader accepts although its backlog is full. The lease
-/// must exist, since a held write might be the one that grants it. Nothing overtakes during a
-/// leadership transfer, which needs the log to stop growing.
+/// Whether `command` renews a lease or an agent's enrolment, and may be proposed ahead of the
+/// writes that a busy leader delays.
+///
+/// The lease must already exist, since one of the delayed writes might grant it. Nothing may go
+/// ahead during a leadership transfer, which needs the log to stop growing.
 pub(super) fn may_overtake(replica: &Replica, command: &[u8]) -> bool {
     let raft = replica.raft();
     let is_open = raft.leads() && !raft.is_transferring() && !raft.is_retiring();

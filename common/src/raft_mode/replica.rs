@@ -59,29 +59,30 @@ pub(super) struct Replica {
     /// The background job that is applying the next entry to a clone, while `state` serves reads.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
-    /// The number of changes added to the history inline since the last `sweep`.
+    /// How many changes the event loop has added to the history since `sweep` last freed some.
     changes: usize,
-    /// For this leader's `keep_value` writes, which copy a stored value: the index of the last one,
-    /// and the estimated bytes that they will copy.
+    /// Tracks this leader's unapplied `keep_value` writes, each of which copies a stored value: the
+    /// log index of the last one, and the estimated bytes that they will copy in total.
     copying: (Index, u64),
-    /// The revisions of the latest `mode_set`s that changed nothing. This is not an `Outcome`
-    /// variant, because outcomes are stored and sent, so a new variant would need a finalized
-    /// upgrade.
+    /// The revisions of recent `mode_set` requests that changed nothing, so that their replies can
+    /// say so. `Outcome` can't carry this without a new cluster version, as it is stored and sent.
     repeated_modes: VecDeque<u64>,
 }
 
-/// The most no-op `mode_set`s that are remembered: as many as one connection can have in flight.
+/// The limit for `Replica::repeated_modes`, the remembered `mode_set` requests that changed
+/// nothing. It is as many requests as one connection can have in flight.
 const REPEATED_MODES_MAX: usize = 1_024;
 
-/// Each batch frees this many compacted changes, plus two for each change that it has added.
+/// Compacted history is freed gradually. Each `sweep` frees this many old changes, plus two for
+/// each change that was added since the previous one.
 const SWEEP_MIN: usize = 2_000;
 
-/// Writes that copy values (`keep_value`) wait while unapplied entries will copy this many bytes,
-/// so that compaction keeps pace.
+/// A `keep_value` write copies a stored value into the history. The leader delays such writes while
+/// its unapplied entries have this many bytes to copy, so that compaction keeps pace.
 const COPYING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// With more unapplied bytes than this, a node applies entries inline whatever they cost. That
-/// blocks a follower's event loop, and so makes the leader wait for it.
+/// Above this many unapplied bytes, even expensive log entries are applied on the event loop, not
+/// in the background. That blocks a follower, and so makes the leader wait for it.
 const UNAPPLIED_BYTES_MAX: u64 = 4 * UNCOMMITTED_BYTES_MAX as u64;
 
 impl Replica {
@@ -145,14 +146,15 @@ impl Replica {
         &mut self.jobs
     }
 
-    /// The most work that a step should do inline, measured in keys visited.
+    /// The most work, in keys visited, that one event loop iteration should do itself.
     pub(super) fn cost_max(&self) -> u64 {
         self.jobs.cost_max()
     }
 
-    /// Counts the bytes that a newly proposed request will copy with `keep_value`.
+    /// Adds a newly proposed request's `keep_value` writes, which copy stored values, to the bytes
+    /// that unapplied entries will copy.
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
-        // An unapplied entry may first replace the value by a longer one.
+        // The value to be copied may grow first, by an entry that is not applied yet.
         let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
         request.view().each(|access| {
             if let Some(key) = access.keys.key().filter(|_| access.copies()) {
@@ -193,7 +195,8 @@ impl Replica {
         self.clock.now
     }
 
-    /// The time of the current step minus this node's stalls. Unlogged leases age by this time.
+    /// The current monotonic time, minus the periods in which this node was stalled. Leases that
+    /// are renewed in memory age by this time.
     pub(super) fn running_time(&self) -> Time {
         self.clock.running_time()
     }
@@ -208,15 +211,15 @@ impl Replica {
         self.renewals.begin_step(self.running_time());
     }
 
-    /// Records the last contact with a leader, at the end of each batch. Leases age only while
-    /// there is a leader and this node is not stalled.
+    /// Updates when this node last heard from a leader, after each batch of events. Leases must not
+    /// age while there is no leader, or while this node is stalled.
     pub(super) fn note_contact(&mut self, now: Time) {
         self.clock.end_batch(now, self.raft.unapplied_bytes() > 0, self.raft.leads());
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
             let at = Time(now.0.saturating_sub(silence));
-            // If this node missed the election, it was cut off while the others had a leader. Its
-            // own gap in contact is then no outage of the cluster.
+            // A gap in contact with a leader prolongs leases only if this node took part in the
+            // election. If it missed the election, it was cut off while the others had a leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
             let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
@@ -231,15 +234,16 @@ impl Replica {
         self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
     }
 
-    /// The maximum history size under `limits`. Their quota may lower it to what the keys leave of
-    /// 90 % of the quota, but not below 10 % of the quota.
+    /// The most bytes of history under `limits`. With a quota, data and history together should fit
+    /// into 90 % of it, but the quota never limits the history to less than 10 %.
     pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
             |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
         limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
     }
 
-    /// The timestamp for a read on any node, with an estimate of the log's clock at this moment.
+    /// The timestamp by which a read decides what has expired: that of the last applied entry, plus
+    /// the estimated time since.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
@@ -248,7 +252,7 @@ impl Replica {
         self.renewals.renew(self.running_time(), lease);
     }
 
-    /// The time since the last renewal of an unlogged lease, as far as this node knows.
+    /// The time since `lease` was last renewed, according to this node's in-memory record.
     pub(super) fn age_of(&self, lease: LeaseId) -> Duration {
         self.renewals.age(self.running_time(), lease)
     }
@@ -313,8 +317,8 @@ impl Replica {
     }
 
     /// Applies the next committed entry, and returns its id and its command's result. Returns
-    /// `None` if there is none, a background job is applying it, or the step has `spent` its
-    /// budget.
+    /// `None` if there is no such entry, a background job is applying it, or the work already
+    /// `spent` in this event loop iteration leaves no budget for it.
     pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
         let floor = self.state.history.floor();
@@ -324,8 +328,8 @@ impl Replica {
             None => None,
         };
         self.retention.on_applied(self.clock.now, floor, &self.state);
-        // A node that restarts without the others must know the modes and access rules. So save
-        // this entry's commit now, instead of at the next heartbeat.
+        // After a change of replication modes or access rules, save the commit index now, not at
+        // the next heartbeat. A node that restarts alone must know that the change is committed.
         if let Some(Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. }) =
             applied.as_ref().map(|applied| &applied.outcome)
         {
@@ -342,7 +346,7 @@ impl Replica {
         Some((id, applied))
     }
 
-    /// Whether the `mode_set` applied at `revision` is known to have changed nothing.
+    /// Whether the `mode_set` request at `revision` is known to have set modes already in effect.
     pub(super) fn has_repeated_mode(&self, revision: u64) -> bool {
         self.repeated_modes.contains(&revision)
     }
@@ -386,8 +390,8 @@ impl Replica {
         None
     }
 
-    /// Reports to Raft whether committed entries are still unapplied. Returns whether another step
-    /// can apply them at once, because no background job is running for them.
+    /// Tells Raft whether committed entries are still unapplied. Returns `true` if there are some,
+    /// and they don't have to wait for a background job.
     pub(super) fn end_applying(&mut self) -> bool {
         let has_more = self.raft.next_committed().is_some();
         self.raft.note_applying(has_more);
@@ -437,9 +441,9 @@ impl Replica {
         self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
     }
 
-    /// If the entry removes a voter so that a newcomer can take its name, reserves its place among
-    /// the voters. The preceding entry has recorded the newcomer as a user of a secret or an
-    /// invitation.
+    /// If the entry removes a voter so that a joining node can take its name, reserves the vacant
+    /// voter position for that node. The node is found among the users of invitations and join
+    /// secrets, where the preceding entry has recorded it.
     fn reserve_seat(&mut self, index: Index, payload: &Payload) {
         let Payload::Configuration(_) = payload else { return };
         let joining_as = |name: &NodeName| {
@@ -469,8 +473,8 @@ impl Replica {
     /// Frees a part of the compacted history. Returns whether another call can free more.
     pub(super) fn sweep(&mut self) -> bool {
         let count = SWEEP_MIN + 2 * std::mem::take(&mut self.changes);
-        // While a job applies an entry, the job frees the history in its clone, which replaces
-        // `state`.
+        // Free nothing while a background job applies an entry to a clone of the state. The job
+        // frees history in that clone, which then replaces `state`.
         if !self.state.history.has_forgotten() || self.applying.is_some() {
             return false;
         }
@@ -479,8 +483,8 @@ impl Replica {
         self.state.history.has_forgotten()
     }
 
-    /// Has the driver write a snapshot, if one is due. The snapshot is a cheap clone of the state,
-    /// so the node keeps working meanwhile.
+    /// Starts a background task that writes a snapshot, if one is due. The task gets a cheap clone
+    /// of the state, so the node keeps working meanwhile.
     pub(super) fn take_snapshot(&mut self, now: Time, effects: &mut Effects) {
         if let Some((last, configuration)) = self.raft.begin_snapshot(now) {
             effects.observe(Event::TakeSnapshot { index: last.index.0 });
@@ -578,14 +582,14 @@ impl Replica {
             .with_hint("use another node; distdbctl explain shows why")
     }
 
-    /// Whether this node has applied its own admission, and its state has reached `revision`.
+    /// Whether this node has applied the log up to `revision`, and up to the entry that added it.
     pub(super) fn has_reached(&self, revision: u64) -> bool {
         self.knows_modes() && self.state.revision >= revision
     }
 
     /// The bytes that count against `quota`. History does not count, because it is compacted when
-    /// space is needed. Data that expires by itself, such as remembered replies, counts only above
-    /// half of the quota.
+    /// space is needed. Data that expires by itself, such as the replies stored for retries, counts
+    /// only for the part that exceeds half of the quota.
     pub(super) fn quota_used(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);
@@ -598,9 +602,9 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether `request` may keep its etcd user. Before cluster version 3, no entry may name one,
-    /// so a write drops it. The exception is a write that needs version 3, which the leader
-    /// refuses.
+    /// Whether the etcd user who sent `request` stays attached to it. Before cluster version 3, log
+    /// entries can't name a user, so a write normally loses it. A write that needs version 3 keeps
+    /// it, since the leader refuses that write anyway.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()
@@ -643,7 +647,7 @@ impl Replica {
         if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
-    /// The log's clock at the end of the log, including unapplied entries.
+    /// The timestamp in milliseconds that the log has reached, including unapplied entries.
     fn last_log_ms(&self) -> u64 {
         let log = self.raft.log();
         let unapplied = self.raft.applied_index() + 1..=log.last().index.0;
@@ -651,7 +655,7 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        // `read_stamp` estimates from the last applied entry, so prefer a later entry's stamp.
+        // Use the latest unapplied entry's timestamp. Without one, estimate the current time.
         stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }

@@ -24,7 +24,8 @@ pub(super) enum RequestDispatch {
     Read(StateQuery),
     /// An administrative request that the leader executes, such as a membership change.
     Lead(Request),
-    /// An applied lock claim with this token, which waits until it is granted the lock.
+    /// A request for a lock that has been applied, and now waits in the lock's queue with this
+    /// token.
     Await(u64),
 }
 
@@ -78,8 +79,8 @@ impl RequestDispatch {
         Some(&leader.name)
     }
 
-    /// Whether the request may change the state. That includes the read that completes a change of
-    /// modes or access rules.
+    /// Whether the request may change the state. This includes the internal read that builds the
+    /// reply to a change of replication modes or access rules.
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
@@ -100,8 +101,8 @@ pub(super) enum ReadFreshness {
     Linearizable,
     /// The state must have reached this revision.
     Session(u64),
-    /// Like `Session`, but a node gave the client this revision. So the read fails, instead of
-    /// waiting, if the leader has not reached it either.
+    /// The state must have reached this revision, which the client got from a node. If even the
+    /// leader has not reached it, the read fails instead of waiting.
     Seen(u64),
     /// Any state will do, however old.
     Stale,
@@ -131,7 +132,7 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     Err(Failure { applied: Some(Applied::No), ..failure })
 }
 
-/// The work that this node does as the leader, for a request of one of its own clients.
+/// A request that only the leader can execute, from a client that is connected to this node.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
 pub(super) enum LeaderRequestWork {
     Write(Bytes),

@@ -16,7 +16,7 @@ pub(super) enum LeaderRequestOrigin {
     Client(RequestId),
     /// Another node, which forwarded the request as its message number `ask`.
     Peer { node: NodeId, ask: u64 },
-    /// This node itself, so no client waits for the outcome.
+    /// The leader made the request itself, so no client waits for the outcome.
     Itself,
 }
 
@@ -46,8 +46,8 @@ impl<'a> RaftResponder<'a> {
         self.when
     }
 
-    /// The replica, borrowed for longer than `self`, so that the caller can read it while it
-    /// answers.
+    /// Returns the replica. The reference does not borrow `self`, so the caller can keep it while
+    /// sending answers.
     pub(super) fn replica(&self) -> &'a Replica {
         self.replica
     }

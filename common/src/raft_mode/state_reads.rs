@@ -249,8 +249,8 @@ fn diff(
             continue;
         }
         let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
-        // An item with a very long value starts a new page, or its two values could overflow the
-        // reply.
+        // End the page before a key with a very long value. A diff has both the old and the new
+        // value, so with other items it could exceed the size limit of a reply.
         let is_too_long = !items.is_empty() && size(before).max(size(after)) > VALUE_BYTES_MAX;
         if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX || is_too_long {
             return reply::Diff { items, more: true, next: Some(key.clone()), to };

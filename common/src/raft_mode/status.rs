@@ -53,8 +53,8 @@ impl RaftMode {
         self.state().modes.mode_of(key)
     }
 
-    /// Fills in the quota fields of `status` from `limits`, and the history limits if one is
-    /// reached.
+    /// Adds the quota and its usage to `status`. Also adds the history's limits on count and size,
+    /// if the history has reached either.
     pub(crate) fn report_limits(&self, limits: StorageLimits, status: &mut Status) {
         let history = &self.state().history;
         let events = limits.history_events;
@@ -113,7 +113,8 @@ impl RaftMode {
         }
     }
 
-    /// The timestamp for a read on this node, with an estimate of the log's clock at this moment.
+    /// The timestamp by which a read decides what has expired: that of the last applied entry, plus
+    /// the estimated time since.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }
@@ -197,8 +198,8 @@ impl RaftMode {
     /// error is a human-readable reason.
     pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
         let raft = self.raft();
-        // Only the leader's quota counts. If the leader is too old to report it, assume that it
-        // equals this node's.
+        // Writes are limited by the leader's quota, not by this node's. If the leader's release
+        // does not report whether its quota is used up, check this node's quota instead.
         let reporting = raft.leader().filter(|leader| !raft.leads() && raft.sends_reports(*leader));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
             Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
@@ -224,13 +225,14 @@ impl RaftMode {
         }
     }
 
-    /// The bytes of log entries that have yet to be written to disk, including the held writes that
-    /// may be proposed first.
+    /// The bytes of log entries that have yet to be written to disk. Includes the writes that the
+    /// leader has delayed, since they may become entries before the next disk write.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         self.raft().unsaved_bytes() + self.leadership.held_bytes()
     }
 
-    /// An upper bound for the size of the next snapshot, which counts unapplied entries too.
+    /// An upper bound for the size of the next snapshot: the current state, plus the log entries
+    /// that are not applied yet.
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.state().saved_bytes() + self.raft().unapplied_bytes()
     }

@@ -3,18 +3,20 @@
 
 use crate::storage::snapshot::Kind;
 
-/// Which parts of the Raft log and the causal log a set of WAL frames holds.
+/// Which parts of the Raft log and of causal mode's log are stored in a group of write-ahead log
+/// frames. It decides when snapshots have made these frames unnecessary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WalIndexCoverage {
-    /// The log positions that snapshots must reach before these frames can be removed.
+    /// The log positions that snapshots must reach before this part of the write-ahead log can be
+    /// removed.
     pub(crate) marks: SnapshotCoverage,
-    /// The lowest index after which one of these frames holds the entire Raft log. With a snapshot
-    /// up to that index, Raft needs nothing from earlier frames, whatever their `marks` are.
+    /// Set if one of these WAL frames holds the entire Raft log after some index; the lowest such
+    /// index. Once a snapshot reaches it, Raft needs none of the earlier frames.
     pub(crate) raft_behind: Option<u64>,
 }
 
 impl WalIndexCoverage {
-    /// Extends the coverage by that of a later frame.
+    /// Adds the log positions that a newly appended WAL frame holds.
     pub(crate) fn add(&mut self, frame: Self) {
         self.marks.raise(frame.marks);
         let both = [self.raft_behind, frame.raft_behind];
@@ -40,7 +42,7 @@ impl SnapshotCoverage {
         }
     }
 
-    /// Raises each position to that of `other`, if that is higher.
+    /// Sets the Raft position and the causal position each to the maximum of `self` and `other`.
     pub(crate) fn raise(&mut self, other: Self) {
         self.raft = self.raft.max(other.raft);
         self.causal = self.causal.max(other.causal);

@@ -81,7 +81,7 @@ pub(super) fn seal(
     frame[28..32].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The result of reading the next frame of a segment.
+/// The result of reading the next frame (the data of one commit) from a write-ahead log segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum WalFrameReadOutcome<'a> {
     /// A complete frame, with its payload.
@@ -113,7 +113,8 @@ pub(super) struct WalFrameReader<R> {
     last: Vec<u8>,
     /// The bytes read after the last complete frame, without the zeros that end the segment.
     rest: Vec<u8>,
-    /// The number of zeros that were read after `rest`, and are counted instead of stored.
+    /// The number of zero bytes that follow `rest` in the WAL segment. They are only counted, to
+    /// save memory.
     zeros: usize,
 }
 
@@ -226,11 +227,12 @@ impl<R: BufRead> WalFrameReader<R> {
     /// Whether a frame with at least this `sequence` number begins anywhere in the unparsed rest of
     /// the segment, after its first `skipped` bytes.
     pub(super) fn has_frame(&self, skipped: usize, sequence: u64) -> bool {
-        // Also require a plausible sequence number, because random bytes match the checksum once in
-        // 2^32 cases.
+        // Random bytes match a frame header's checksum once in 2^32 cases. So also require a
+        // sequence number that is possible in a segment of this length.
         let sequences = sequence..sequence.saturating_add((self.length() / HEAD_BYTES) as u64);
         (skipped..self.rest.len()).step_by(ALIGNMENT).any(|at| {
-            // Pad with zeros: the head may extend into the trailing zeros, which `rest` omits.
+            // `rest` omits the zeros at the end of the segment, but a frame header may extend into
+            // them. So pad the candidate header with zeros.
             let mut found = [0; HEAD_BYTES];
             let kept = HEAD_BYTES.min(self.rest.len() - at);
             found[..kept].copy_from_slice(&self.rest[at..][..kept]);

@@ -30,7 +30,8 @@ pub(crate) fn encode(
     bytes
 }
 
-/// Checks that a file header has this `kind` and `owner`, and returns its two numbers.
+/// Checks that a file header has this `kind` and `owner`. Returns the header's two numeric fields,
+/// whose meaning depends on the kind of file.
 pub(crate) fn decode(
     kind: StorageFileFormat,
     owner: Owner,

@@ -18,8 +18,8 @@ struct MemoryFile {
     bytes: Vec<u8>,
     /// The old contents of the sectors written since the last sync. A crash may revert to them.
     before: BTreeMap<usize, Vec<u8>>,
-    /// The old contents of the sectors whose sync has failed. A crash always reverts to them,
-    /// unless the sectors are written again.
+    /// The previous contents of the sectors for which a simulated sync has failed. A simulated
+    /// crash always restores these contents, unless the sector was written again.
     dropped: BTreeMap<usize, Vec<u8>>,
 }
 

@@ -7,8 +7,8 @@ use crate::storage::snapshot::Kind;
 #[derive(Debug, Clone, Default)]
 pub struct Needed {
     pub(crate) files: Vec<String>,
-    /// For each kind of snapshot, the log position that one of its files must reach; 0 if none is
-    /// needed.
+    /// For each kind of snapshot, the log position that a snapshot file must cover for a restart to
+    /// succeed; 0 if no snapshot is needed.
     pub(crate) snapshots: Vec<(Kind, u64)>,
 }
 

@@ -13,39 +13,47 @@ use crate::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use crate::storage::header;
 use crate::storage::{FreeSpace, Owner, StorageCorruption};
 
-/// A frame ends once its items reach this size. The item that exceeds it is the frame's last.
+/// The target size of one frame of a snapshot file. Items are added to a frame until it has at
+/// least this size.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The largest frame: a nearly full chunk, plus the largest item.
+/// The largest frame of a snapshot file: just under the target size, plus one item of the largest
+/// size.
 const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-/// Raft and causal mode share the WAL, so a few records of an idle one can keep old segments on
-/// disk. The idle one therefore takes a snapshot once the other has taken this many since its last.
-/// With 1, two busy protocols would write twice as many snapshots as necessary.
+/// Raft and causal mode share the WAL, so a few records of an idle protocol can keep old segments
+/// on disk. A protocol therefore takes a snapshot when the other has taken this many in a row. With
+/// a limit of 1, two busy protocols would write twice as many snapshots as necessary.
 pub(crate) const PASSED_MAX: u32 = 2;
 
-/// Whether a protocol should take a snapshot because the other one has taken `passed` since its
-/// last. If disk space is low, one is enough.
+/// Whether Raft or causal mode should take a snapshot, so that it stops pinning old segments of
+/// their shared WAL. `passed` counts the snapshots that the other protocol has taken since this
+/// one's last. If disk space is low, one is enough.
 pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
     passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
 
-/// A state is *small* if it has at most this size, and at most [`SMALL_BYTES_PER_ENTRY`] for each
-/// entry of the snapshot interval. A small state is snapshotted at every interval.
+/// The size limits for a state that is cheap enough to snapshot at every configured interval. The
+/// state must be within this size, and within [`SMALL_BYTES_PER_ENTRY`] times the number of log
+/// entries in the interval.
 const SMALL_BYTES: u64 = 16 * 1024 * 1024;
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// A large state's snapshot waits until the log has grown by the state's size, or to its size
-/// limit. So snapshots usually write no more than the log does. But the snapshot waits at most this
-/// many snapshot intervals, because a restart would otherwise take long.
+/// The most snapshot intervals for which the snapshot of a large state is postponed. The limit
+/// keeps restarts short.
+///
+/// Such a snapshot waits until the log has grown by the state's size, or has reached its size
+/// limit. That way, snapshots usually write no more bytes than the log does.
 const LARGE_STATE_FACTOR: u64 = 16;
 
 /// Whether to write a snapshot of a state of `state_bytes`.
 ///
-/// `behind` and `behind_bytes` are the number and the size of the entries since the last snapshot.
-/// A snapshot is due after the configured interval of `after` entries, or later for a large state.
-/// It is also due once the entries reach `log_bytes_max`, or reach both the state's size and
-/// `LOG_KEPT_BYTES`. It is due earlier if disk space is low, and at once if the disk is full.
+/// `behind` and `behind_bytes` are the number and the size of the log entries since the last
+/// snapshot. A snapshot is due if any of these holds:
+/// - There are `after` entries, the configured interval. A large state waits for more.
+/// - The entries' size reaches `log_bytes_max`, or a quarter of it if disk space is low.
+/// - The entries' size reaches both the state's size and `LOG_KEPT_BYTES`.
+/// - The disk is full, and there is at least one entry.
 pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),
@@ -71,7 +79,7 @@ pub enum SnapshotError {
     /// Reading failed.
     #[error(transparent)]
     Io(io::Error),
-    /// The snapshot belongs to another node, or a later version.
+    /// The snapshot belongs to another node, or was written by a later release.
     #[error("{0}")]
     Foreign(&'static str),
     /// The snapshot ends too early, or a checksum is wrong.
@@ -91,14 +99,14 @@ impl From<io::Error> for SnapshotError {
 /// Which protocol's state a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Raft mode (lab 3), up to an index in the Raft log.
+    /// A snapshot of raft mode (lab 3), which covers the Raft log up to an index.
     Raft,
-    /// Causal mode (lab 2), up to a position in the causal log.
+    /// A snapshot of causal mode (lab 2), which covers that mode's log up to a position.
     Causal,
 }
 
 impl Kind {
-    /// Both kinds.
+    /// All kinds of snapshot.
     pub const ALL: [Self; 2] = [Self::Raft, Self::Causal];
 
     /// The prefix of the file names of this kind of snapshot.

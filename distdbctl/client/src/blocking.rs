@@ -59,8 +59,8 @@ impl Client {
     /// Returns a clone of this client whose requests time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        // The clone gets its own request ids: a node remembers only the latest writes of each
-        // client, to detect retries.
+        // Give the clone its own client id. To detect retries, a node remembers only the latest
+        // writes of each client id, so with a shared id one clone's writes could evict the other's.
         Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
     }
 
@@ -240,7 +240,7 @@ impl Iterator for Watcher {
 #[derive(Debug)]
 pub struct Observer {
     link: UnixSocketNodeLink,
-    /// `None` once the observer has returned an error, which ends the iteration.
+    /// Polls the node for changes of leader. `None` after an error, which ends the iteration.
     poller: Option<LeaderPoller>,
 }
 

@@ -17,7 +17,8 @@ use crate::raw::Clock;
 /// the request is then repeated, at another node if there is one.
 const POLL: Duration = Duration::from_secs(5);
 
-/// How much longer than [`POLL`] the client waits for an answer before it gives up on the node.
+/// A node answers a request for the next change of leader within [`POLL`]. The client waits this
+/// much longer before it treats the node as failed.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The leader of an election, or the first holder of a lock.
@@ -40,10 +41,12 @@ impl Leader {
 /// Long-polls a node for the leader of an election, and emits an event for each change of leader.
 #[derive(Debug)]
 pub(crate) struct LeaderPoller {
-    /// The next request. Its `after` is the token of the last reported leader, or 0 for no leader.
+    /// The next long-poll request. Its `after` field has the fencing token of the last reported
+    /// leader (0 for none), so the node answers when that changes.
     request: locks::Leader,
     policy: Policy,
-    /// When to send the next request; while one is in flight, when to give up on its node.
+    /// When to send the next request. While a request is in flight, this is instead the time at
+    /// which its node counts as failed.
     due: Time,
     is_in_flight: bool,
     outputs: VecDeque<Output<Option<Leader>>>,

@@ -69,8 +69,8 @@ impl Lock {
         Self { sharing: Sharing::Slots(holders), ..self }
     }
 
-    /// Returns when a wait for the lock that starts now must end; `None` if it has no limit. A wait
-    /// of zero still gets the request timeout, to reach a node.
+    /// Returns the deadline for acquiring the lock, counted from now; `None` if the wait has no
+    /// limit. If the wait is zero, the request timeout is used, since reaching a node takes time.
     pub(crate) fn give_up_at(&self, policy: Policy) -> Option<Time> {
         let wait = self.wait.map(|wait| if wait.is_zero() { policy.timeout } else { wait });
         wait.map(|wait| Clock::Boot.now() + wait)

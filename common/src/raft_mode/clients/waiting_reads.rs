@@ -23,7 +23,7 @@ use crate::term::Index;
 pub(super) struct WaitingReads {
     at_index: BTreeSet<(Index, RequestId)>,
     at_revision: BTreeSet<(u64, RequestId)>,
-    /// The reads that wait until the open mode change is decided.
+    /// The reads that wait until a pending change of a prefix's replication mode succeeds or fails.
     at_change: BTreeSet<RequestId>,
     /// The reads that wait until the named lock has a new holder.
     at_holder: BTreeSet<(Key, RequestId)>,
@@ -55,7 +55,7 @@ impl WaitingReads {
         action.observed_lock().is_some_and(|name| self.at_holder.contains(&(name.clone(), id)))
     }
 
-    /// Removes and returns one read whose log index or revision this node has reached.
+    /// Removes and returns one waiting read for which this node has now applied enough of the log.
     pub(super) fn next_reached(&mut self, replica: &Replica) -> Option<RequestId> {
         let applied = Index(replica.raft().applied_index());
         if self.at_index.first().is_some_and(|(index, _)| *index <= applied) {
@@ -65,7 +65,8 @@ impl WaitingReads {
         self.at_revision.pop_first().map(|(_, id)| id)
     }
 
-    /// Removes and returns the reads that wait for a mode change, unless a change is still open.
+    /// Removes and returns the reads that wait for the result of a change of replication mode.
+    /// Returns none while such a change is still undecided.
     pub(super) fn take_decided(&mut self, state: &State) -> BTreeSet<RequestId> {
         if state.modes.open_change().is_some() {
             return BTreeSet::new();
@@ -85,7 +86,7 @@ impl WaitingReads {
         std::mem::take(&mut self.at_holder).into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Removes an answered or abandoned read from all indexes.
+    /// Removes an answered or abandoned read from every set in which it may be waiting.
     pub(super) fn forget(&mut self, id: RequestId, pending: &PendingRequest) {
         if let Some(revision) = pending.session {
             self.at_revision.remove(&(revision, id));

@@ -23,13 +23,14 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
 use crate::time::Time;
 
-/// After a write was refused for the quota, the quota is reported as used up for this long, unless
-/// space is freed for that write.
+/// After a write was refused for exceeding the quota, the node reports the quota as used up for
+/// this long, unless enough space for that write is freed sooner.
 const QUOTA_REFUSAL_WINDOW: Duration = Duration::from_secs(60);
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
-/// The estimated size of one operation's remembered result, if it contains no value.
+/// The estimated size of one operation's result in a reply that is stored to answer retries, if the
+/// result contains no value.
 const RESULT_BYTES: u64 = 16;
 
 /// Decides whether the leader has space for a write, in its log, on the disks and in the quota.
@@ -38,8 +39,8 @@ const RESULT_BYTES: u64 = 16;
 #[derive(Debug, Default)]
 pub(super) struct WriteAdmission {
     refusals: DiskFullPeriod,
-    /// For each unapplied write with a `once` id: its index, and the most bytes that its remembered
-    /// reply will take.
+    /// For each unapplied write with an idempotency key (`once`): its log index, and an upper bound
+    /// for the size of the reply that will be stored to answer retries.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
     /// The size of the last write that was refused for the quota.
@@ -82,8 +83,8 @@ impl WriteAdmission {
         }
     }
 
-    /// Releases the space reserved for `once` replies up to `applied`, since the state now counts
-    /// them.
+    /// Releases the quota that was reserved for the replies to writes with an idempotency key
+    /// (`once`), up to the log index `applied`. The state now stores and counts these replies.
     pub(super) fn on_applied(&mut self, applied: Index) {
         while let Some((index, bytes)) = self.once.front().copied()
             && index <= applied
@@ -99,9 +100,11 @@ impl WriteAdmission {
         self.refused_bytes = 0;
     }
 
-    /// Whether the quota is used up. Writes start to fail before the last byte is used, so a
-    /// recently refused write counts as stored. It counts for at most a quarter of the quota,
-    /// because the refusal of a huge write says nothing about ordinary ones.
+    /// Whether the storage quota is used up.
+    ///
+    /// Writes start to fail before the last byte is used, so the size of a recently refused write
+    /// is added to the usage. At most a quarter of the quota is added, because ordinary writes may
+    /// still fit after a huge one was refused.
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
         let is_recent = replica.now().since(self.refused_at) < QUOTA_REFUSAL_WINDOW;
         let refused = if is_recent { self.refused_bytes } else { 0 };
@@ -127,7 +130,8 @@ impl WriteAdmission {
         Err(failure.retry_after_ms(1_000))
     }
 
-    /// If the write has a `once` id, checks that there is space to remember its reply for a day.
+    /// If the write has an idempotency key (`once`), checks that the quota has space for its reply,
+    /// which is stored for a day to answer retries.
     fn check_once(&self, replica: &Replica, quota: u64, proposal: &Bytes) -> Result<(), Failure> {
         let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
         let known = replica.state().once.bytes();
@@ -148,8 +152,8 @@ impl WriteAdmission {
     }
 }
 
-/// Checks that the disks have space for a write. On full disks, a write that stores nothing may use
-/// the reserve, if `spare` bytes of it remain.
+/// Checks that the disks have space for a write. If they are full, a write that adds no data, such
+/// as a delete, may use their reserved space. It must leave `spare` bytes of that space.
 pub(super) fn check_free_space(
     replica: &Replica,
     command: &Bytes,
@@ -165,14 +169,15 @@ pub(super) fn check_free_space(
     Err(message)
 }
 
-/// The share of the quota that remembered replies may take. It applies separately to the replies
-/// for `once` ids and to those for request ids.
+/// The most bytes of `quota` for the replies that are stored to answer retried writes. The limit
+/// applies twice: to writes with an idempotency key (`once`), and to writes with a request id.
 pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }
 
-/// Decodes a proposal's request, unless it is a plain put. A put neither copies a value nor renews
-/// a lease, so the most common write is spared the decoding.
+/// Decodes a proposal's request, so that the caller can check whether it copies a stored value or
+/// renews a lease. Returns `None` for a plain put, which does neither, so that the most common
+/// write is not decoded.
 pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
     /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];
@@ -187,7 +192,8 @@ fn grows(proposal: &[u8]) -> bool {
     command.as_ref().and_then(Command::request).is_some_and(Request::stores)
 }
 
-/// An upper bound for the size of a write's remembered reply; `None` if it has no `once` id.
+/// An upper bound for the size of the reply that is stored for a write with an idempotency key
+/// (`once`). Returns `None` if the write has no such key.
 fn once_bytes(proposal: &[u8]) -> Option<u64> {
     let (origin, _): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     origin.once?;

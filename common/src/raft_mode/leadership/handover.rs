@@ -15,13 +15,15 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 pub(super) struct LeaderHandoverQueue {
     /// The requests that asked for the running leadership transfer.
     requesters: Vec<LeaderRequestOrigin>,
-    /// The writes that the leader holds back, during a transfer or while its backlog is full.
-    /// Writes of its own clients wait in `clients` instead.
+    /// The writes that the leader delays, during a leadership transfer or while its log backlog is
+    /// full. The writes of this node's own clients wait in `ClientRequests` instead.
     held: Vec<(Bytes, LeaderRequestOrigin)>,
     held_bytes: u64,
-    /// The distinct users who sent the writes in `held`.
+    /// The distinct users who have a delayed write in `held`. Their later writes are delayed too,
+    /// to keep the order.
     users: Vec<Option<Actor>>,
-    /// The transfer requests after this node has stepped down. Their reply names the next leader.
+    /// The requests for a leadership transfer that still wait after this node has stepped down.
+    /// They are answered once the next leader is known, because the reply names it.
     successor_awaited: Vec<LeaderRequestOrigin>,
 }
 
@@ -39,8 +41,8 @@ impl LeaderHandoverQueue {
         self.held.push((command, requester));
     }
 
-    /// Whether a write of the same user is held. If so, `command` must wait too, because both may
-    /// come from one connection.
+    /// Whether the leader is delaying an earlier write of the user who sent `command`. If so,
+    /// `command` must wait too, to keep the order of writes on one connection.
     pub(super) fn holds_user_of(&self, command: &[u8]) -> bool {
         !self.users.is_empty() && self.users.contains(&user_of(command))
     }
@@ -59,18 +61,19 @@ impl LeaderHandoverQueue {
         self.requesters.is_empty() && self.held.is_empty()
     }
 
-    /// Removes and returns the transfer requests, because no other node took over in time.
+    /// Removes and returns the requests for a leadership transfer that has timed out.
     pub(super) fn on_failed(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.requesters)
     }
 
-    /// This node has lost its leadership: the requests for a transfer are answered once the next
-    /// leader is known.
+    /// Called when this node stops leading. Sets the requests for a leadership transfer aside until
+    /// the next leader is known.
     pub(super) fn on_resigned(&mut self) {
         self.successor_awaited.append(&mut self.requesters);
     }
 
-    /// Removes and returns the transfer requests that have waited to learn who leads next.
+    /// Removes and returns the requests for a leadership transfer that waited for the new leader to
+    /// be known.
     pub(super) fn on_successor(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.successor_awaited)
     }

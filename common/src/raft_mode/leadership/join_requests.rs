@@ -24,10 +24,12 @@ use crate::raft_mode::replica::Replica;
 /// The most newcomers whose addresses are checked at the same time.
 const VERIFYING_MAX: usize = 16;
 
-/// The most refusals that a member stores for newcomers, which get them when they ask again.
+/// The most refused join requests that a member remembers. A joining node learns of its refusal
+/// when it asks again.
 const REFUSED_MAX: usize = 64;
 
-/// The join requests in progress: address checks at the leader, and refusals yet to be delivered.
+/// The pending requests of nodes to join the cluster: those whose address the leader is checking,
+/// and refused ones whose node has not been told yet.
 #[derive(Debug, Default)]
 pub(super) struct JoinRequests {
     /// The newcomers whose addresses are being checked, each with the member that it contacted.
@@ -48,14 +50,14 @@ impl JoinRequests {
         Some(task)
     }
 
-    /// Ends the address check of `node`. Returns its join request, and the member that it
-    /// contacted.
+    /// Called when the leader has checked whether the joining `node` answers at its address.
+    /// Returns the node's join request, and the member that forwarded it.
     pub(super) fn on_verified(&mut self, node: NodeId) -> Option<(Newcomer, NodeId)> {
         self.verifying.remove(&node)
     }
 
-    /// Takes the stored refusal for a newcomer. Returns `None` if its request has changed since,
-    /// for example because it has another token now.
+    /// Removes and returns the leader's refusal of this node's earlier request to join. Returns
+    /// `None` if there is none, or if the request has changed since, for example in its token.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
         let (earlier, refusal) = self.refused.remove(&newcomer.key)?;
         (earlier == *newcomer).then_some(refusal)
@@ -80,7 +82,8 @@ pub(super) fn next_step(
     let now = replica.now();
     let raft = replica.raft();
     let members = replica.raft().configuration();
-    // Decide only on an up-to-date state: a deposed leader may lack its successor's invitations.
+    // Decide on the join request only with an up-to-date state. A deposed leader may not know an
+    // invitation that its successor has issued.
     let is_behind = raft.applied_index() < ticket.index.max(raft.commit_index());
     if is_behind || members.get(*node).is_some() || raft.check_change().is_err() {
         return Ok(None);
@@ -93,8 +96,8 @@ pub(super) fn next_step(
     invitation.check(replica.stamp(), (*node, *key), name, holder.is_some())?;
     raft.check_disks(now).map_err(Refusal::for_now)?;
     let Some(holder) = holder else {
-        // A member and an agent with one name would share their registrations, and their name in
-        // the history.
+        // Refuse a name that an agent already has. The member and the agent would share their
+        // registrations, and the history could not tell them apart.
         if replica.state().agents.named(name, replica.stamp()).is_some() {
             let reason = format!(
                 "an agent is named {name}; choose another --node, or run distdbctl member revoke \

@@ -68,14 +68,16 @@ pub(super) struct UnloggedLeaseTracker {
     deadlines: LeaseDeadlines,
     renewing: PendingLeaseRenewals,
     recall: LeaseAgeRecovery,
-    /// The number of the last poll that was sent to the voters in this term.
+    /// The sequence number of the last `LeasePoll` message sent to the voters in this term.
     polls: u64,
-    /// The reads of leases' remaining times. They wait until the voters have reported the leases'
-    /// ages.
+    /// The reads that ask how long leases have left. After an election, they wait for the voters to
+    /// report when each lease was last renewed.
     readers: Vec<(LeaderRequestOrigin, LeaseRange)>,
-    /// The last proposed expiry. The next one waits until this entry is applied.
+    /// The index of the last proposed entry that expires leases. No other such entry is proposed
+    /// until it is applied.
     proposed: Index,
-    /// The earliest running time at which the next expiry may be proposed.
+    /// The earliest time at which the leader may propose the next entry that expires leases, on the
+    /// clock of `Replica::running_time`.
     expires_from: Time,
 }
 
@@ -107,8 +109,8 @@ impl UnloggedLeaseTracker {
         self.readers.push((reader, range));
     }
 
-    /// Updates the deadlines of the leases that the applied entry has changed, and decides the
-    /// renewals that waited for that entry.
+    /// Called after a log entry is applied. Updates the deadlines of the leases that it changed,
+    /// and decides whether the renewals that were queued behind it succeed.
     pub(super) fn on_applied(&mut self, replica: &Replica, has_command: bool) {
         if !self.is_current(replica.raft()) {
             return;
@@ -127,8 +129,9 @@ impl UnloggedLeaseTracker {
         self.renewing.judge(replica);
     }
 
-    /// Restarts the TTL of each lease whose renewal waits only for entries up to `last`. Its client
-    /// sends no further renewal until that one is answered, so the lease must not expire meanwhile.
+    /// Restarts the TTL of each lease that has a renewal queued behind log entries up to `last`.
+    /// The client can't renew again until it has the answer, so the lease must not expire
+    /// meanwhile.
     fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
         for id in self.renewing.waiting_for(last) {
             if let Some(lease) = replica.state().leases.unlogged(id) {
@@ -145,7 +148,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Sends the new renewals to the voters, and asks them for the next page of lease ages.
+    /// Sends newly arrived lease renewals to the voters. A new leader also asks them when the next
+    /// batch of leases was last renewed.
     pub(super) fn poll(&mut self, out: &mut RaftResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);
@@ -153,20 +157,22 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Whether [`Self::poll`] or [`Self::due`] has something to do right now.
+    /// Whether the leader can now ask the voters for more lease renewal times ([`Self::poll`]), or
+    /// propose to expire leases ([`Self::due`]).
     pub(super) fn has_work(&self, replica: &Replica) -> bool {
         let now = replica.running_time();
         let raft = replica.raft();
         self.is_current(raft) && self.recall.may_advance(raft) || self.may_expire(now, raft)
     }
 
-    /// Resends the polls that a majority has not answered, in case they were lost.
+    /// Resends the `LeasePoll` messages that no majority has answered yet, in case they were lost.
     pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         self.renewing.repeat(out);
         self.recall.repeat(out);
     }
 
-    /// Removes the next renewal or read that is ready, and returns its requester and its answer.
+    /// Removes one lease renewal, or one read of remaining TTLs, that can be answered now. Returns
+    /// its requester and its answer.
     pub(super) fn next_answer(
         &mut self,
         replica: &Replica,
@@ -195,8 +201,8 @@ impl UnloggedLeaseTracker {
         Some(Command::Expire(self.deadlines.due(now).take(EXPIRED_MAX).filter_map(named).collect()))
     }
 
-    /// Records the proposed expiry. If more leases have expired than it could list, the next expiry
-    /// skips the usual pause.
+    /// Records that an entry that expires leases was proposed at `index`. If more leases have
+    /// expired than fit into one entry, the next entry may follow without the usual pause.
     pub(super) fn on_proposed(&mut self, now: Time, index: Index) {
         self.proposed = index;
         if self.deadlines.due(now).nth(EXPIRED_MAX).is_some() {

@@ -20,10 +20,10 @@ pub(super) struct UnappliedRenewals(BTreeMap<LeaseId, UnappliedRenewal>);
 
 #[derive(Debug)]
 struct UnappliedRenewal {
-    /// The index of the entry with the client's original renewal.
+    /// The log index at which the client's lease renewal was first proposed.
     index: Index,
     command: Bytes,
-    /// The log's clock when the renewal was last proposed, for the client or as a repetition.
+    /// The log timestamp, in milliseconds, at which this lease renewal was last proposed.
     log_ms: u64,
 }
 
@@ -38,8 +38,8 @@ impl UnappliedRenewals {
         self.0.insert(lease, UnappliedRenewal { index, command, log_ms });
     }
 
-    /// Returns a command to propose again for each renewal that has waited for half of its lease's
-    /// TTL. Skips the commands that `has_space` rejects.
+    /// Returns the lease renewals to propose again, because their log entries are still unapplied
+    /// after half of the lease's TTL. Skips the commands that `has_space` rejects.
     pub(super) fn due(
         &mut self,
         replica: &Replica,
@@ -53,8 +53,8 @@ impl UnappliedRenewals {
             let is_due = now_ms.saturating_sub(renewal.log_ms) >= half_ms;
             let Proposal { origin, command, .. } =
                 is_due.then(|| Proposal::read(&renewal.command))??;
-            // Drop the ids, or the command would be a duplicate. Keep the user, who is checked
-            // again.
+            // Remove the request id and the idempotency key, or the repeated renewal would be
+            // skipped as a duplicate. Keep the user, whose permissions are checked again.
             let command = command.encode(&Origin { tag: None, once: None, ..origin });
             has_space(&command).then(|| renewal.log_ms = now_ms).map(|()| command)
         };

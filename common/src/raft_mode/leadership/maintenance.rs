@@ -13,20 +13,21 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// The minimum pause between two entries that only advance the clock or expire leases. A new leader
-/// also waits this long before its first tick.
+/// The minimum pause between two log entries that only carry a timestamp (ticks) or expire leases.
+/// A new leader also waits this long before its first tick.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The bounds for how long the log may go without a timestamp while logged leases exist. Within
-/// them, the gap is the time until the first lease expires, divided by `TICKS_TO_END`. A restart of
-/// all members sets the log's clock back by that gap. A failover does not, because the followers
-/// time the gap.
+/// The bounds for the gap between two log timestamps while any lease expires by these timestamps.
+/// The leader aims at the time until the first lease expires, divided by `TICKS_TO_END`.
+///
+/// If all members restart, the time since the last timestamp is lost, so leases last up to one gap
+/// longer. A failover loses no such time, because the followers measure it.
 const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
 const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
 
-/// The interval between ticks (entries that only carry the time) while a disk is full and nothing
-/// has expired. It is long because each tick uses some of the disk's reserve.
+/// While a disk is full and nothing has expired, the interval between log entries that only carry a
+/// timestamp. It is long because each entry uses some of the disk's reserved space.
 const FULL_DISK_TICK: Duration = Duration::from_secs(30);
 
 /// Decides when the leader proposes its next maintenance entry, such as a clock tick or a
@@ -34,8 +35,8 @@ const FULL_DISK_TICK: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct LeaderMaintenanceTimes {
     ticked_at: Time,
-    /// Whether this leader has proposed a tick yet. The first one comes early, so that the log's
-    /// clock advances even in short terms.
+    /// Whether this leader has proposed a tick (an entry that only carries a timestamp) yet. The
+    /// first tick comes early, so that leases age even if every term is short.
     has_ticked: bool,
     /// The index of the last maintenance entry. The next one waits until this one is applied.
     proposed: Index,
@@ -55,8 +56,9 @@ impl LeaderMaintenanceTimes {
         if !is_settled || replica.raft().is_transferring() {
             return None;
         }
-        // Ticks come last, since every entry carries the time anyway. With a long heartbeat
-        // interval, a tick would also be due at every call, and would starve the other commands.
+        // Check the other commands before a tick (an entry that only carries a timestamp), since
+        // they carry a timestamp too. With a long heartbeat interval, a tick is due at every call,
+        // so checking it first would starve them.
         if let Some(floor) = due_compaction(replica) {
             return Some(Command::Asked(Request::Compact(Compact::To(floor))));
         }
@@ -85,15 +87,17 @@ impl LeaderMaintenanceTimes {
         self.proposed = index;
     }
 
-    /// The minimum pause between ticks, if a mode change or a lease needs the log's clock to
-    /// advance. Returns `None` if nothing does, or if a recent entry has carried the time.
+    /// The minimum pause between ticks (log entries that only carry a timestamp). Ticks let leases
+    /// and pending changes of a replication mode time out. Returns `None` if neither needs a tick,
+    /// or if a recent entry had a timestamp.
     fn clock_interval(&self, replica: &Replica) -> Option<Duration> {
         if replica.state().modes.open_change().is_some() {
             return Some(TICK);
         }
         let now_ms = replica.stamp().log_ms;
         let left = Duration::from_millis(replica.state().leases.ends_at()?.saturating_sub(now_ms));
-        // Before version 3, a new leader continues the clock from the last entry, so tick often.
+        // Before cluster version 3, a failover loses the time since the last timestamp in the log,
+        // which prolongs leases. So write timestamps often.
         if !self.has_ticked || replica.raft().version() < 3 {
             return Some(TICK);
         }
@@ -102,28 +106,30 @@ impl LeaderMaintenanceTimes {
     }
 }
 
-/// The minimum pause between entries that expire something. On a full disk it is longer than usual,
-/// but shorter than that of plain ticks, because expiries free space.
+/// The minimum pause between log entries that expire leases or other data. On a full disk it is
+/// longer, to save space. It stays below `FULL_DISK_TICK`, because these entries also free space.
 pub(super) fn expiry_pause(replica: &Replica) -> Duration {
     if replica.raft().is_any_full(replica.now()) { FULL_DISK_TICK / 6 } else { TICK }
 }
 
-/// Whether the history or the remembered replies exceed a limit, so that maintenance can't wait for
-/// the next heartbeat.
+/// Whether the history, or the replies stored to answer retried writes, are so large that the
+/// leader must shrink them now instead of at the next heartbeat.
 pub(super) fn is_urgent(replica: &Replica) -> bool {
-    /// Up to this many changes above the history's limit, compaction waits for the heartbeat.
+    /// If the history exceeds its limit by more than this many changes, it is compacted at once
+    /// instead of at the next heartbeat.
     const EXCESS_CHANGES: u64 = 32_768;
     let excess =
         (replica.state().history.len() as u64).saturating_sub(replica.config().keeping.events);
     excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
-/// Whether the replies that are remembered for request ids take so much of the quota that their
-/// values should be dropped.
+/// Whether the replies that are stored to answer retried writes take so much of the quota that the
+/// values in them should be dropped.
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
-    // Data that expires by itself counts against the quota only above half of the quota.
+    // Also drop the stored replies' values if the quota is nearly used up and they contribute to
+    // that. Data that expires by itself counts only once it exceeds half of the quota.
     let holds_up =
         || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
@@ -138,13 +144,14 @@ fn due_compaction(replica: &Replica) -> Option<u64> {
     let history = &replica.state().history;
     let keeping @ Keeping { events, .. } = &replica.config().keeping;
     let age = keeping.age_at(replica.raft().version());
-    // Remove the changes beyond the age limit, and then the oldest beyond the count limit. Keep the
-    // revision before the first recent change, so that this change can be undone.
+    // Compute how far each limit of the history (age, count, size) requires it to be compacted. The
+    // age limit keeps one extra revision, so that the oldest change within the limit can still be
+    // undone.
     let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(age))) - 1;
     let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
     let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
-    // To free space, remove the older half. A large revision, such as the deletion of many keys, is
-    // removed as a whole if the cut falls inside it.
+    // If space is short, compact the older half of the history. If the midpoint is inside a
+    // revision with many changes, such as a large deletion, compact that whole revision.
     let half = is_long.then(|| history.nth_from_end(history.len().div_ceil(2))).flatten();
     let by_bytes = half.map(|revision| (revision + 1).min(replica.state().revision));
     let floor = [by_count, by_bytes].into_iter().flatten().fold(by_age, u64::max);
@@ -155,7 +162,8 @@ fn due_compaction(replica: &Replica) -> Option<u64> {
     (is_worth_it && !history.has_forgotten()).then_some(floor)
 }
 
-/// The index of the open mode change, once all members have agreed to it, including new members.
+/// The log index of the pending change of a prefix's replication mode, if all current members have
+/// agreed to it. That includes members that joined after it began.
 fn agreed_change(replica: &Replica) -> Option<u64> {
     let change = replica.state().modes.open_change()?;
     let mut members = replica.raft().configuration().members();

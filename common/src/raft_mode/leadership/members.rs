@@ -35,13 +35,16 @@ pub(super) enum MembershipChangePlan {
     Try(Configuration),
     /// The leader transfers leadership to this member; with `None`, to any suitable voter.
     Transfer(Option<NodeId>),
-    /// The request removes the leader itself. It transfers leadership, and its successor gets the
-    /// request.
+    /// The request would remove the leader itself. So the leader first transfers its leadership,
+    /// and the next leader executes the request.
     Leave,
 }
 
-/// Validates an administrative request, and decides what the leader has to do for it. After a
-/// [`MembershipChangePlan::Try`], `trial` is the index of the entry that tested the new voters.
+/// Validates an administrative request, and decides what the leader has to do for it.
+///
+/// The plan may be to test the new voters first with an empty log entry
+/// ([`MembershipChangePlan::Try`]). The leader then calls this again, with that entry's index as
+/// `trial`.
 pub(super) fn plan(
     replica: &Replica,
     now: Time,
@@ -210,8 +213,8 @@ fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failur
     Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
 }
 
-/// Fails if a connected member is stalled or catching up, and so can't become `role`. `role` is
-/// only for the message.
+/// Fails if the member `node` is connected, but stalled or still catching up with the log. `role`
+/// is what it was to become, for the error message.
 fn check_progress(
     replica: &Replica,
     node: NodeId,
@@ -231,7 +234,9 @@ fn check_progress(
 }
 
 /// Returns why a reachable voter would not help to commit writes, as a phrase such as "is stalled".
-/// A voter that is merely slow is reported only if it has not stored the `trial` entry.
+///
+/// `trial` is the index of an empty entry that was appended to test the voters. A voter that is
+/// merely slow is reported only if it has not stored that entry.
 pub(super) fn voter_obstacle(
     raft: &Raft,
     now: Time,
@@ -242,7 +247,8 @@ pub(super) fn voter_obstacle(
     if progress == MemberProgress::Stalled {
         Some("is stalled")
     } else if !raft.can_store(voter) && raft.check_disks(now).is_ok() {
-        // Ignore a full disk if the whole cluster is out of space: a removal may be the way out.
+        // Report a voter's full disk only if the cluster as a whole still has space. Otherwise the
+        // membership change must be allowed, since removing a member may be the remedy.
         Some("has a full disk")
     } else if trial.is_none_or(|entry| raft.has_stored(voter, entry)) {
         None

@@ -12,8 +12,9 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How long the new voters have to store the trial entry, on top of twice the slowest voter's last
-/// sync time. A client waits longer than this by default.
+/// Before the voters change, a majority of the new voters must store an empty test entry. They get
+/// this long, plus twice the slowest voter's last sync time. The default timeout of a client is
+/// longer than this.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The most voter changes that may wait. Operators make them one at a time, so few ever do.
@@ -28,9 +29,10 @@ pub(super) struct PendingVoterChanges {
 pub(super) struct PendingVoterChange {
     pub(super) requester: LeaderRequestOrigin,
     pub(super) request: Request,
-    /// The configuration that the change would produce.
+    /// The Raft configuration that would result from this change of the voters.
     pub(super) next: Configuration,
-    /// The index of the empty trial entry that a majority of the voters in `next` must store.
+    /// The index of an empty log entry that tests the new voters. The change is made only if a
+    /// majority of the voters in `next` stores it.
     pub(super) entry: Index,
     pub(super) since: Time,
 }
@@ -48,7 +50,8 @@ impl PendingVoterChanges {
         self.waiting.push(trial);
     }
 
-    /// Removes a change whose trial entry a majority has stored, or whose trial has timed out.
+    /// Removes and returns a waiting change of the voters whose test has ended: a majority of the
+    /// new voters has stored the empty test entry, or the time for that is up.
     pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<PendingVoterChange> {
         self.first_ended(now, raft).map(|at| self.waiting.remove(at))
     }

@@ -34,7 +34,8 @@ impl PendingProposals {
             .any(|proposal| matches!(proposal.requester, LeaderRequestOrigin::Peer { .. }))
     }
 
-    /// Removes and returns the first proposal, if its index is at most `index`.
+    /// Removes and returns the pending proposal with the lowest log index, if that is at most
+    /// `index`.
     pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, PendingProposal)> {
         let first = self.waiting.first_entry()?;
         let (first_index, term) = *first.key();

@@ -9,8 +9,8 @@ use crate::raft::{Raft, Round};
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 
-/// A read at the leader: its requester and, if it shows leases, those whose remaining times it
-/// needs.
+/// A linearizable read that waits at the leader: who sent it, and the leases whose remaining TTLs
+/// it asks for, if any.
 #[derive(Debug)]
 pub(super) struct QueuedRead(pub(super) LeaderRequestOrigin, pub(super) Option<LeaseRange>);
 
@@ -19,7 +19,8 @@ pub(super) struct QueuedRead(pub(super) LeaderRequestOrigin, pub(super) Option<L
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexRounds {
     queued: Vec<QueuedRead>,
-    /// The rounds that have begun, each with its reads, the oldest first.
+    /// The rounds of leadership confirmation that have begun, the oldest first. Each comes with the
+    /// linearizable reads that wait for it.
     waiting: VecDeque<(Round, Vec<QueuedRead>)>,
 }
 
@@ -44,8 +45,8 @@ impl ReadIndexRounds {
         self.waiting.back().map(|(round, _)| round)
     }
 
-    /// Removes the oldest round with its reads, if a majority has acknowledged it and its read
-    /// index is applied.
+    /// Removes and returns the oldest group of linearizable reads, if a majority has confirmed the
+    /// leadership for them and their read index is applied.
     pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Round, Vec<QueuedRead>)> {
         let (round, _) = self.waiting.front()?;
         if round.number > raft.confirmed_round()? || round.index.0 > raft.applied_index() {

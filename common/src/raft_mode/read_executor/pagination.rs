@@ -28,8 +28,9 @@ const SORTED_MAX: usize = 4;
 /// Invariant: both queues are ordered by the time of last use, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PaginationCache {
-    /// The revision of each unfinished list, and whether its page was empty. After an empty page,
-    /// the request for the rest has no start key, and so looks like a new list.
+    /// For each list whose next page is expected: its time of last use, its revision, and whether
+    /// its last page was empty. After an empty page, the next request has no start key, so only
+    /// this flag tells it from a new list.
     revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<CachedSortedScan>)>,
 }
@@ -40,7 +41,8 @@ impl PaginationCache {
         self.revisions.push_back((now, rest));
     }
 
-    /// Remembers the revision of each scan in a transaction's `results` whose page was truncated.
+    /// Records the revision of each truncated scan in a transaction's `results`, so that the client
+    /// can still read the next page at that revision.
     pub(super) fn expect_rests(&mut self, now: Time, results: &[StepDone]) {
         for result in results {
             match result {

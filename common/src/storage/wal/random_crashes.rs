@@ -10,8 +10,11 @@ use crate::storage::snapshot::Kind;
 const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
 const SEGMENT_BYTES: u64 = 4_096;
 
-/// The marks of Raft and of causal mode, one of which is a running number, so that all records
-/// differ; and the index after which the record has Raft's whole log.
+/// A test record for the WAL. Its fields are:
+/// - its position in the Raft log, and in causal mode's log; one of them always increases, so that
+///   all records differ;
+/// - an index, if the record holds the entire Raft log after that index;
+/// - its payload.
 type WalTestRecord = (u64, u64, Option<u64>, Vec<u8>);
 
 #[derive(Debug, Clone)]
@@ -19,8 +22,8 @@ enum WalCrashTestStep {
     Append(ProtocolsInWalCommit, Vec<u8>),
     Reserve,
     Release(Kind),
-    /// The power fails during an append, and again while the next start repairs the log. Each bit
-    /// decides whether a sector survives.
+    /// The power fails during an append, and again while the restart repairs the log. Each bit of
+    /// `kept` decides whether one unsynced sector survives.
     Crash {
         of: ProtocolsInWalCommit,
         value: Vec<u8>,
@@ -28,12 +31,13 @@ enum WalCrashTestStep {
     },
 }
 
-/// The protocols with data in a commit.
+/// Which replication protocols (Raft, causal mode) have data in a generated WAL record.
 #[derive(Debug, Clone, Copy)]
 enum ProtocolsInWalCommit {
     One(Kind),
     Both,
-    /// Raft's whole log after its snapshot, and a record of causal mode.
+    /// The commit rewrites the entire Raft log after Raft's snapshot, and adds a record of causal
+    /// mode.
     Anew,
 }
 
@@ -63,7 +67,8 @@ struct WalModel {
     wal: Wal,
     synced: Vec<WalTestRecord>,
     count: SnapshotCoverage,
-    /// Records up to there may be missing.
+    /// The log positions that snapshots cover. The WAL may delete the records up to these
+    /// positions.
     released: SnapshotCoverage,
 }
 
@@ -179,9 +184,9 @@ fn extent((raft, causal, raft_behind, _): &WalTestRecord) -> WalIndexCoverage {
 proptest! {
     #![proptest_config(crate::test_sampling::cases(150))]
 
-    /// D1, D3: whatever sectors a crash destroys, even during a repair, all synced records are
-    /// found again, in order, unless both snapshots cover them. In addition there may only be the
-    /// append that was interrupted.
+    /// D1, D3: recovery finds every synced record, in order, whichever unsynced sectors a crash
+    /// destroys, even during a repair. A record may be missing only if the snapshots of Raft and
+    /// causal mode cover it. The only extra record allowed is the interrupted append.
     #[test]
     fn d1_what_was_synced_is_found_again(steps in prop::collection::vec(step(), 1..40)) {
         let mut history = WalModel::new();

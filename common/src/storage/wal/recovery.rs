@@ -61,8 +61,8 @@ impl WalRecovery {
         let mut reader = WalFrameReader::new(input, location, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;
-        // A segment is started only after all earlier frames were synced. So if this one has data,
-        // the incomplete frame before it is damaged, and not torn.
+        // A WAL segment is started only after all earlier frames were synced. So if this segment
+        // has data, an incomplete frame in an earlier one is corruption, not an interrupted write.
         if let Some(TornWalFrame { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
             let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });

@@ -214,8 +214,8 @@ impl KeepAliveThread {
         }
     }
 
-    /// Renews the lease until enough of its TTL remains, then starts the thread that keeps renewing
-    /// it.
+    /// Renews the lease until more than half of its TTL remains, then starts the background thread
+    /// that keeps renewing it.
     fn spawn(mut self, mut owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let deadline = self.link.deadline();
         while self.turn().map(|()| !self.keep_alive.is_fresh(Clock::Boot.now()))? {

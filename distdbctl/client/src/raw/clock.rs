@@ -51,8 +51,8 @@ impl Deadline {
         Self { node: Instant::now() + timeout.min(Self::LONGEST) }
     }
 
-    /// Returns when the client gives up: slightly after the node's deadline, so that the node's
-    /// timeout error can still arrive.
+    /// Returns when the client stops waiting for an answer. That is slightly after the deadline
+    /// given to the node, so that the node's own timeout error can still arrive.
     pub fn ours(self) -> Instant {
         self.node + GRACE
     }

@@ -59,7 +59,8 @@ pub struct Link<T: Transport> {
     channel: Option<T::Channel>,
     /// Answers to pipelined requests that have arrived, but have not been taken yet.
     answers: Answers,
-    /// The `applied` status to report if the last request that was sent gets no answer.
+    /// Whether the last request that was sent may have taken effect. If its answer is lost, the
+    /// error reports this.
     applied: Applied,
     /// The request ids, shared with the links from [`Link::another`]. A new client id for each link
     /// would be costly, because nodes remember each one for minutes.
@@ -120,7 +121,8 @@ impl<T: Transport> Link<T> {
         Attempts::new(now, call, now + deadline.remaining(), policy, &mut self.ids())
     }
 
-    /// Like [`Link::attempts`], but the request is retried after every transient error.
+    /// Creates the retry state for `call`, like [`Link::attempts`], but for a request that is
+    /// retried after every transient error.
     pub fn lasting_attempts(&self, call: Call, deadline: Deadline) -> Attempts {
         self.attempts(call, deadline).with_patience(Patience::Lasting)
     }
@@ -159,8 +161,8 @@ impl<T: Transport> Link<T> {
 
     fn pause(&self, duration: Duration) -> Result<(), Error> {
         if self.policy.is_lasting {
-            // The transport's pause can be interrupted, but a request such as the release of a lock
-            // must continue even after Ctrl-C.
+            // Sleep directly, because Ctrl-C can interrupt the transport's `pause`. Some requests,
+            // such as the release of a lock, must continue even then.
             std::thread::sleep(duration);
             return Ok(());
         }
@@ -171,8 +173,8 @@ impl<T: Transport> Link<T> {
         let clock = Clock::Monotonic;
         let deadline = Deadline { node: clock.instant(attempts.deadline()) };
         loop {
-            // Drop a closed connection: the daemon may have restarted since the last request, or
-            // during the pause.
+            // Drop the connection if the daemon has closed it, so that it is reopened below. The
+            // daemon may have restarted since the connection was last used.
             self.channel.take_if(|channel| channel.receive_ready().is_err());
             let path = self.connect(attempts.awaits(), deadline)?.connection().path().to_owned();
             match pause_before_sending(&attempts.call().request, &path, &self.sockets, deadline)? {
@@ -304,8 +306,8 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// Returns the current channel, connecting first if there is none. `awaits` decides which
-    /// connection errors are retried until the deadline.
+    /// Returns the connection to a node, opening it first if needed. If no daemon is running,
+    /// `awaits` decides whether to fail at once or to keep trying until the deadline.
     pub fn connect(
         &mut self,
         awaits: Awaits,
@@ -444,8 +446,8 @@ pub(crate) fn open_any<C>(
         match open(&sockets[*at]) {
             Err(error) if Awaits::Anyone.is_worth_it(&error) => {
                 *at = (*at + 1) % sockets.len();
-                // Prefer to report the error of a daemon that may come back over that of an unknown
-                // node name.
+                // If all sockets fail, prefer to report "no daemon", which may be temporary, over
+                // "unknown node name".
                 let is_known = Awaits::Known.is_worth_it(&error);
                 absent = Some(absent.filter(|_| !is_known).unwrap_or(error));
             }

@@ -13,18 +13,21 @@ use crate::raft_mode::responder::RaftResponder;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How many election timeouts a read of remaining times waits for the voters to report the leases'
-/// ages. After that, a lease of unknown age is shown with its full TTL.
+/// A new leader must ask the voters when each lease was last renewed. Reads of remaining TTLs wait
+/// this many election timeouts for the answers. After that, they show the full TTL for a lease that
+/// has no answer yet.
 const READ_WAIT_TIMEOUTS: u32 = 2;
 
-/// A new leader's progress in asking the voters how long ago each unlogged lease was renewed.
+/// A new leader's progress in asking the voters how long ago each lease was renewed. It needs this
+/// for the leases whose renewals are kept in memory, and not in the log.
 #[derive(Debug, Default)]
 pub(super) struct LeaseAgeRecovery {
     awaited_until: Time,
-    /// The last lease whose age was requested. The next page starts after it.
+    /// The last lease whose renewal time the leader has requested from the voters. The next request
+    /// starts after it.
     cursor: Option<(u64, LeaseId)>,
-    /// The poll for the current page, and the lowest age in milliseconds reported for each of its
-    /// leases.
+    /// The open request to the voters about one batch of leases. For each lease, the vector has the
+    /// shortest time since its renewal that a voter has reported, in milliseconds.
     page: Option<(OpenLeasePoll, Vec<u64>)>,
     is_complete: bool,
 }
@@ -39,9 +42,11 @@ impl LeaseAgeRecovery {
         !self.is_complete && now < self.awaited_until
     }
 
-    /// Whether the next page can be requested. A majority must have answered the current page. This
-    /// node must also have applied the former leaders' entries and each change of the voters, or
-    /// its own ages would not be valid.
+    /// Whether a new leader can ask the voters for the renewal times of the next batch of leases.
+    ///
+    /// A majority must have answered for the previous batch. The leader must also have applied all
+    /// entries of earlier terms and every change of the voters, because its own record of the
+    /// renewal times is not valid before that.
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
@@ -51,8 +56,8 @@ impl LeaseAgeRecovery {
             && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))
     }
 
-    /// Sets the deadlines of the page of leases that a majority has answered, and requests the next
-    /// page.
+    /// Once a majority has reported the renewal times of the current batch of leases, sets the
+    /// deadlines of these leases, and asks the voters about the next batch.
     pub(super) fn advance(
         &mut self,
         deadlines: &mut LeaseDeadlines,
@@ -67,8 +72,8 @@ impl LeaseAgeRecovery {
             for (lease, age_ms) in poll.leases().iter().zip(ages_ms) {
                 self.conclude(*lease, Duration::from_millis(age_ms), deadlines, replica);
             }
-            // A short page is the last. Leases granted later get a deadline when the grant is
-            // applied.
+            // A batch of leases that is not full is the last one. Leases that are granted later get
+            // their deadline when the grant is applied.
             self.is_complete = poll.leases().len() < POLLED_LEASES_MAX;
         }
         let next = replica.state().leases.unlogged_after(self.cursor).take(POLLED_LEASES_MAX);
@@ -99,8 +104,11 @@ impl LeaseAgeRecovery {
         }
     }
 
-    /// Sets a lease's deadline from the lowest age that the voters or this node know. A deadline
-    /// that was set in this term stays, because it is newer than any renewal under a former leader.
+    /// Sets a lease's deadline after an election. `age` is the shortest time since its renewal that
+    /// a voter has reported; this node's own value is used if it is shorter.
+    ///
+    /// A deadline that was already set in this term is kept, because it is newer than any renewal
+    /// under a former leader.
     fn conclude(
         &self,
         id: LeaseId,

@@ -20,21 +20,25 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
-/// The most renewals that may wait: more than the pending requests of three nodes. Further renewals
-/// go through the log, which has its own limits.
+/// The most lease renewals that may wait in the leader's memory. It exceeds the number of requests
+/// that three nodes can have pending. Further renewals go through the Raft log, which has its own
+/// limits.
 const WAITING_MAX: usize = 65_536;
 
-/// The unanswered lease renewals, in order of arrival. A renewal is *judged* (its outcome is
-/// decided) when the entries before it are applied, and *remembered* when a majority has answered
-/// its poll.
+/// The unanswered lease renewals at the leader, in order of arrival. Each waits for two independent
+/// events:
+/// - The log entries before it are applied, which decides its outcome. It then moves from
+///   `unjudged` to `judged`.
+/// - A majority of the voters acknowledges it. It moves from `unpolled` to `polls` when it is sent
+///   to them, and is then counted in `remembered`.
 ///
-/// Invariant: `judged` and `unjudged` together have the same renewals, in the same order, as
-/// `remembered`, `polls` and `unpolled`.
+/// Invariant: both groups of fields have the same renewals, in the same order.
 #[derive(Debug, Default)]
 pub(super) struct PendingLeaseRenewals {
     judged: VecDeque<(LeaderRequestOrigin, Answered)>,
     unjudged: VecDeque<PendingLeaseRenewal>,
-    /// How many of the oldest renewals a majority of the voters has acknowledged.
+    /// How many of the waiting lease renewals, counted from the oldest, a majority of the voters
+    /// has acknowledged.
     remembered: usize,
     polls: VecDeque<OpenLeasePoll>,
     unpolled: Vec<LeaseId>,
@@ -46,14 +50,17 @@ struct PendingLeaseRenewal {
     origin: Origin,
     etcd_user: Option<EtcdUser>,
     lease: LeaseId,
-    /// The last log index when the renewal arrived. Its outcome is decided once that is applied.
+    /// The index of the last log entry when this lease renewal arrived. Whether the renewal
+    /// succeeds is decided once that entry is applied.
     after: Index,
 }
 
 impl PendingLeaseRenewals {
-    /// Queues `command` if it renews an unlogged lease, and returns the lease and its TTL. Returns
-    /// `None` if the command must go through the log. That includes a renewal that would be refused
-    /// now, because an unapplied entry may yet grant its lease.
+    /// Queues `command` if it is a lease renewal that needs no log entry, and returns the lease and
+    /// its TTL. Returns `None` if the command must go through the log.
+    ///
+    /// A renewal of an unknown lease also goes through the log, because an unapplied entry may yet
+    /// grant that lease.
     pub(super) fn accept(
         &mut self,
         replica: &Replica,
@@ -62,8 +69,8 @@ impl PendingLeaseRenewals {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        // Check the version too: an earlier release may have restored unlogged leases from a
-        // backup.
+        // Renewing leases in memory needs cluster version 3. The state can have such leases at a
+        // lower version, if an earlier release restored them from a backup.
         let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
         if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
             return None;
@@ -73,7 +80,8 @@ impl PendingLeaseRenewals {
         let etcd_user = command.etcd_user().cloned();
         let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
-        // A request id needs no log entry, since renewing twice is harmless. A `once` id needs one.
+        // A renewal with an idempotency key (`once`) must go through the log, which records the
+        // key. A request id need not be recorded, since renewing twice is harmless.
         let ttl_ms = state.renewable(&origin, lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
         self.unjudged.push_back(PendingLeaseRenewal { requester, origin, etcd_user, lease, after });
@@ -82,7 +90,7 @@ impl PendingLeaseRenewals {
         Some((lease, Duration::from_millis(ttl_ms)))
     }
 
-    /// The leases with an undecided renewal that waits only for entries up to `last`.
+    /// The leases with a renewal whose outcome can be decided once the log is applied up to `last`.
     pub(super) fn waiting_for(&self, last: Index) -> impl Iterator<Item = LeaseId> {
         self.unjudged
             .iter()
@@ -90,7 +98,8 @@ impl PendingLeaseRenewals {
             .map(|renewal| renewal.lease)
     }
 
-    /// Decides the outcome of each renewal whose preceding log entries are all applied.
+    /// Decides whether each queued lease renewal succeeds, once the log entries that preceded it
+    /// are applied.
     pub(super) fn judge(&mut self, replica: &Replica) {
         let state = replica.state();
         let applied = Index(replica.raft().applied_index());
@@ -120,7 +129,8 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Asks the voters to remember the renewals that have arrived since the last call.
+    /// Sends the lease renewals that have arrived since the last call to the voters, which keep
+    /// them in memory.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut RaftResponder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(
@@ -144,8 +154,8 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Removes the oldest renewal, if a majority remembers it and its outcome is decided.
-    /// Spec: Confirm.
+    /// Removes the oldest lease renewal and returns its answer, if a majority of the voters has
+    /// acknowledged it and its outcome is decided. Spec: Confirm.
     pub(super) fn next_confirmed(
         &mut self,
         raft: &Raft,

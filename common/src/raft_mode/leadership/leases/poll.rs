@@ -13,14 +13,16 @@ use crate::time::Time;
 #[derive(Debug)]
 pub(super) struct OpenLeasePoll {
     message: LeasePoll,
-    /// The voters that have answered. The leader counts itself from the start.
+    /// The voters that have answered this `LeasePoll` message. The leader is included from the
+    /// start.
     answered: BTreeSet<NodeId>,
     begun_at: Time,
     sent_at: Time,
 }
 
 impl OpenLeasePoll {
-    /// Sends a new poll to the voters. Increments the counter `last` to number it.
+    /// Sends `question` about `leases` to the voters. Increments the counter `last`, and uses it as
+    /// the message's sequence number.
     pub(super) fn begin(
         last: &mut u64,
         question: LeaseQuestion,
@@ -33,7 +35,8 @@ impl OpenLeasePoll {
         let message = LeasePoll { term: Term(raft.term()), number: *last, question, leases };
         let answered = BTreeSet::from([out.replica().config().node]);
         let poll = Self { message, answered, begun_at: now, sent_at: now };
-        // Skip the silent voters, so that polls don't pile up on their links.
+        // Skip the voters that have not answered for an election timeout, so that messages don't
+        // pile up on their connections.
         poll.send(|voter| raft.is_heard(now, voter) || raft.is_yet_to_hear(now), out);
         poll
     }
@@ -54,8 +57,8 @@ impl OpenLeasePoll {
         raft.configuration().is_majority(|voter| self.answered.contains(&voter))
     }
 
-    /// Resends the poll to the voters that have not answered, if a majority is still missing. The
-    /// pause doubles each time, because the link may only be slow.
+    /// Resends the `LeasePoll` message to the voters that have not answered, if no majority has
+    /// yet. The pause between resends doubles each time, because the network may just be slow.
     pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let pause = self.sent_at.since(self.begun_at).max(replica.config().heartbeat_interval);

@@ -65,8 +65,9 @@ pub(super) fn prefer_zone(
     Ok(MembershipChangePlan::Configure(next, answer(true)))
 }
 
-/// Plans to exchange a voter for an observer. One entry promotes the observer and marks the voter
-/// as outgoing. Whichever node leads then demotes that voter.
+/// Plans `member_swap`, which exchanges a voter for an observer (a non-voting member). One log
+/// entry promotes the observer and marks the voter as outgoing. After that, the leader, or its
+/// successor, demotes the outgoing voter.
 pub(super) fn swap(
     replica: &Replica,
     now: Time,
@@ -112,7 +113,8 @@ pub(super) fn swap(
     Ok(MembershipChangePlan::Configure(both.with_outgoing(old), answer))
 }
 
-/// Fails if the observer is not ready to vote, or if the leader would automatically undo the swap.
+/// Checks a request to swap a voter for an observer (a non-voting member). Fails if the observer is
+/// not ready to vote, or if the leader's automatic choice of voters would undo the swap.
 fn check_swap(
     replica: &Replica,
     now: Time,
