@@ -17,8 +17,9 @@ use crate::config::Config;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// A node that has had work for this long without making progress counts as stalled, and leases
-/// stop aging. Shorter delays are ignored, so that leases end on time even with slow disks.
+/// A node that leads or has unapplied entries counts as stalled after this long without progress,
+/// and leases stop aging. Shorter delays are ignored, so that leases end on time even with slow
+/// disks.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// A node counts as stalled only after this many heartbeat intervals without progress. An idle
@@ -33,10 +34,11 @@ pub(super) struct LogClock {
     pub(super) now: Time,
     /// The last reading of the wall clock: its monotonic time, and its value in Unix milliseconds.
     wall: Option<(Time, u64)>,
-    /// The total time for which this node has been stalled: it had work, but made no progress.
+    /// The total time for which this node has been stalled: it should have made progress, but did
+    /// not.
     stalled: Duration,
-    /// The start of a possible stall: since when this node has had work without making progress.
-    /// `None` if it has no work, or has just made progress.
+    /// The start of a possible stall: since when this node has been waiting for progress. `None` if
+    /// it neither leads nor has unapplied entries, or if it has just made progress.
     waiting_since: Option<Time>,
     /// The base of a leader's timestamps: this node's `running_time` when it was elected, and the
     /// log timestamp in milliseconds from which it continues.

@@ -262,8 +262,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes a lease renewal a second time if its log entry is still unapplied after half of the
-    /// TTL. Otherwise the lease could expire while its client waits for the answer.
+    /// Proposes a lease renewal again if its log entry is still unapplied after half of the TTL.
+    /// Otherwise the lease could expire while its client waits for the answer.
     pub(super) fn repeat_renewals(&mut self) {
         let Self { parts, replica, effects, .. } = self;
         let has_space = |command: &Bytes| {

@@ -59,7 +59,7 @@ pub(super) struct Replica {
     /// The background job that is applying the next entry to a clone, while `state` serves reads.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
-    /// How many changes the event loop has added to the history since `sweep` last freed some.
+    /// How many changes the event loop has added to the history since the last call of `sweep`.
     changes: usize,
     /// Tracks this leader's unapplied `keep_value` writes, each of which copies a stored value: the
     /// log index of the last one, and the estimated bytes that they will copy in total.
@@ -218,8 +218,9 @@ impl Replica {
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
             let at = Time(now.0.saturating_sub(silence));
-            // A gap in contact with a leader prolongs leases only if this node took part in the
-            // election. If it missed the election, it was cut off while the others had a leader.
+            // A gap in contact with a leader prolongs leases only if this node voted in this term
+            // or had already heard its leader. Otherwise it was cut off while the others had a
+            // leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
             let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
@@ -346,7 +347,8 @@ impl Replica {
         Some((id, applied))
     }
 
-    /// Whether the `mode_set` request at `revision` is known to have set modes already in effect.
+    /// Whether the `mode_set` request that was applied at `revision` is known to have changed
+    /// nothing.
     pub(super) fn has_repeated_mode(&self, revision: u64) -> bool {
         self.repeated_modes.contains(&revision)
     }
@@ -582,7 +584,7 @@ impl Replica {
             .with_hint("use another node; distdbctl explain shows why")
     }
 
-    /// Whether this node has applied the log up to `revision`, and up to the entry that added it.
+    /// Whether this node has reached `revision`, and applied the log entry that made it a member.
     pub(super) fn has_reached(&self, revision: u64) -> bool {
         self.knows_modes() && self.state.revision >= revision
     }

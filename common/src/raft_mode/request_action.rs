@@ -132,7 +132,7 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     Err(Failure { applied: Some(Applied::No), ..failure })
 }
 
-/// A request that only the leader can execute, from a client that is connected to this node.
+/// The work that this node, as the leader, does for a request from one of its own clients.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
 pub(super) enum LeaderRequestWork {
     Write(Bytes),

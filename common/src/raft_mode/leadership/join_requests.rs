@@ -56,7 +56,7 @@ impl JoinRequests {
         self.verifying.remove(&node)
     }
 
-    /// Removes and returns the leader's refusal of this node's earlier request to join. Returns
+    /// Removes and returns the leader's refusal of an earlier join request by `newcomer`. Returns
     /// `None` if there is none, or if the request has changed since, for example in its token.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
         let (earlier, refusal) = self.refused.remove(&newcomer.key)?;

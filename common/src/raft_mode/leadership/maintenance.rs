@@ -123,8 +123,8 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
     excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
-/// Whether the replies that are stored to answer retried writes take so much of the quota that the
-/// values in them should be dropped.
+/// Whether the replies that are stored to answer retried writes with a request id take so much of
+/// the quota that the values in them should be dropped.
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;

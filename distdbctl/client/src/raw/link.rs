@@ -306,8 +306,9 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// Returns the connection to a node, opening it first if needed. If no daemon is running,
-    /// `awaits` decides whether to fail at once or to keep trying until the deadline.
+    /// Returns the connection to a node, opening it first if needed. If no daemon runs or the
+    /// node's name is unknown, `awaits` decides whether to fail at once or to retry until the
+    /// deadline.
     pub fn connect(
         &mut self,
         awaits: Awaits,

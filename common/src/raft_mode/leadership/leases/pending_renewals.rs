@@ -59,8 +59,8 @@ impl PendingLeaseRenewals {
     /// Queues `command` if it is a lease renewal that needs no log entry, and returns the lease and
     /// its TTL. Returns `None` if the command must go through the log.
     ///
-    /// A renewal of an unknown lease also goes through the log, because an unapplied entry may yet
-    /// grant that lease.
+    /// A renewal that would be refused now also goes through the log, because an unapplied entry
+    /// may yet grant its lease.
     pub(super) fn accept(
         &mut self,
         replica: &Replica,

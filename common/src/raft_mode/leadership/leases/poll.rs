@@ -36,7 +36,8 @@ impl OpenLeasePoll {
         let answered = BTreeSet::from([out.replica().config().node]);
         let poll = Self { message, answered, begun_at: now, sent_at: now };
         // Skip the voters that have not answered for an election timeout, so that messages don't
-        // pile up on their connections.
+        // pile up on their connections. A leader that still awaits a voter's first answer skips
+        // none.
         poll.send(|voter| raft.is_heard(now, voter) || raft.is_yet_to_hear(now), out);
         poll
     }
