@@ -132,7 +132,8 @@ pub(crate) fn reject_watch(request: Request) -> Result<Request, Error> {
     Ok(request)
 }
 
-/// The newest state that a client and its clones have seen; `None` without `Config::session`.
+/// Tracks the newest data that a client and its clones have seen, so that their later reads don't
+/// return older data. `None` if `Config::session` is off.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SharedSession(Option<std::sync::Arc<std::sync::Mutex<Seen>>>);
 
@@ -141,8 +142,9 @@ impl SharedSession {
         Self(config.has_session.then(Default::default))
     }
 
-    /// Adds the session's state to `call`, so that the node answers from a state at least as new.
-    /// Returns whether the outcome must be passed to `record`.
+    /// Tells the node, in `call`, how new the data was that this client has seen, so that the
+    /// answer is at least as new. Returns `true` if it did; the caller must then pass the call's
+    /// outcome to [`Self::record`].
     pub(crate) fn prepare(&self, call: &mut Call) -> bool {
         let seen = self.0.as_ref().filter(|_| session::concerns(&mut call.request));
         seen.inspect(|seen| lock(seen).tell(&mut call.request)).is_some()

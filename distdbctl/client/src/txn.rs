@@ -116,10 +116,12 @@ impl Txn {
     }
 }
 
-/// What a part of a transaction requires of the whole request.
+/// The options of a transaction's operations that decide which kind of protocol request must carry
+/// the whole transaction.
 #[derive(Debug, Clone, Default)]
 struct TxnRequirements {
-    /// Whether an operation selects keys by a start and an end, rather than by key or prefix.
+    /// Whether any operation selects a range of keys by its start and end. The simple `txn` request
+    /// is then not used.
     has_bounds: bool,
     fences: Vec<u64>,
 }

@@ -121,8 +121,9 @@ impl Event {
 pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
-    /// A read to send before the watch continues, because the node is behind what the watch has
-    /// seen. If the node rejects it as a bad request, the watch fails.
+    /// A read that the client must send before the watch continues. It is set when the node is
+    /// behind the revision that the watch has seen. The node rejects the read as a bad request if
+    /// the cluster never had that revision, and the watch then fails.
     pub(crate) check: Option<Request>,
     pub(crate) is_current: bool,
     pub(crate) has_failed: bool,
@@ -150,8 +151,9 @@ impl WatchSubscription {
         None
     }
 
-    /// Handles the outcome of the read in `check`. Only `BadRequest` fails the watch; after any
-    /// other error, the node may just be behind or cut off, and the watch waits for it.
+    /// Handles the outcome of `self.check`, the read that tests whether the cluster ever had the
+    /// revision that the watch has seen. `BadRequest` means that it didn't, and fails the watch.
+    /// After any other error the node may just be lagging or cut off, so the watch keeps waiting.
     pub(crate) fn on_checked<T>(&mut self, outcome: Result<T, Error>) -> Result<(), Error> {
         self.check = None;
         outcome

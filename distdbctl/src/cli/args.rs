@@ -143,16 +143,17 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     args.variables = variables;
     args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
     if let Some(source) = value_source(&mut args.command) {
-        // After `--`, no word has a special meaning: `put KEY -- "$value"` must store a `-` instead
-        // of reading stdin.
+        // A value that follows `--` is taken literally. For example, `put KEY -- -` stores a dash,
+        // whereas `put KEY -` reads stdin.
         let literals = words.iter().skip_while(|word| *word != "--").skip(1);
         source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
     }
     Ok(args)
 }
 
-/// Parses `words`, accepting the values of enumerations in any letter case. Ignoring case requires
-/// building the flags of all commands, so it is tried only after a value was refused.
+/// Parses `words`, accepting enum values in any letter case. Making clap ignore case is slow,
+/// because it must build the flags of all commands. So that is done only after a normal parse has
+/// refused a value.
 fn parse_ignoring_case(
     definition: &mut clap::Command,
     words: &[OsString],
@@ -182,8 +183,8 @@ pub(crate) struct CommandParser {
     /// clap's definition of the commands. It is reused, because building it takes much longer than
     /// parsing a line.
     definition: clap::Command,
-    /// The distinct warnings so far. `take_warnings` has returned the first `warnings_taken` of
-    /// them.
+    /// The distinct warnings about the batch lines parsed so far. Those from the index
+    /// `warnings_taken` on have not been returned by `take_warnings` yet.
     warnings: Vec<String>,
     warnings_taken: usize,
 }
@@ -270,9 +271,11 @@ fn value_source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
     None
 }
 
-/// Builds a clap definition with only the commands that occur in `words`, because clap would copy
-/// the global flags to every command. A line that this definition refuses is parsed again with the
-/// complete definition, which gives the right error message.
+/// Builds a clap definition with only the commands that are named in `words`. This speeds up
+/// parsing, because clap copies the global flags to every command in a definition.
+///
+/// If this definition refuses the line, the caller parses it again with the complete definition, to
+/// get the right error message.
 fn narrowed_definition(words: &[OsString]) -> clap::Command {
     let root = GlobalFlags::augment_args(clap::Command::new("distdbctl"));
     let root = root.disable_help_subcommand(true).subcommand_required(true);
@@ -288,8 +291,9 @@ fn narrowed_definition(words: &[OsString]) -> clap::Command {
     root.subcommands(named)
 }
 
-/// Returns the definition of `put` or `get`, the commands that scripts run in loops. Even listing
-/// all other commands would cost dozens of page faults.
+/// Returns clap's definition of the command `word` if it is `put` or `get`. Scripts run these two
+/// in loops, so they skip building the list of all commands, which costs dozens of page faults at
+/// startup.
 fn frequent_command(word: &OsString) -> Option<clap::Command> {
     match word.to_str()? {
         "put" => Some(PutArgs::augment_args(clap::Command::new("put"))),

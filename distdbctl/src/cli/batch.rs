@@ -60,8 +60,8 @@ pub(crate) fn batch(
         }
         Ok(())
     });
-    // The pipeline's error describes only the lines without a result, so add that an earlier line's
-    // outcome is unknown.
+    // If the batch was aborted, its error says only whether the unanswered lines were applied. If
+    // an answered line had an unknown outcome, make the error say "unknown" too.
     ended.map_err(
         |error| if has_unknown_outcome { error.applied(Applied::Unknown) } else { error },
     )?;

@@ -28,8 +28,8 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 /// The most completions to look up. Nobody reads more, and a page of this many keys is fast.
 const WORDS_MAX: usize = 1_000;
 
-/// Replaces the word that is being typed, so that parsing the line shows which argument that word
-/// is.
+/// A placeholder for the word that the shell wants completed. After parsing the command line, the
+/// argument that has this value shows what to offer, such as keys or node names.
 const MARK: &str = "\u{1}";
 
 pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
@@ -79,7 +79,8 @@ pub(crate) fn complete(
         CliArgs::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
     let matches = matches.unwrap_or_default();
     let globals = GlobalFlags::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
-    // Don't complete with `--host`: ssh might prompt for a password.
+    // Offer no completions with `--host`: fetching them would run ssh, which might prompt for a
+    // password.
     let Some(globals) = globals.filter(|globals| globals.host.is_none()) else {
         return Ok(CliExitCode::NO);
     };
@@ -108,7 +109,8 @@ pub(crate) fn complete(
     Ok(CliExitCode::DONE)
 }
 
-/// Returns the id of the argument whose value is [`MARK`], the word that is being completed.
+/// Returns clap's id of the argument that the user is completing. That argument has the placeholder
+/// [`MARK`] as its value.
 fn marked_argument(matches: &ArgMatches) -> Option<&str> {
     let has_mark =
         |id: &&str| matches.get_raw(id).is_some_and(|mut all| all.any(|value| value == MARK));
@@ -143,8 +145,9 @@ fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError
         );
         words.extend(last);
     }
-    // The list is incomplete. Add two entries, or the shell would insert the common prefix of only
-    // the keys that were read.
+    // The time or size limit was reached before all keys were read. A shell inserts the common
+    // prefix of all completions, which could rule out unread keys. These two extra entries keep the
+    // common prefix at what was typed.
     words.extend([typed.to_owned(), format!("{typed}...")]);
     Ok(words)
 }

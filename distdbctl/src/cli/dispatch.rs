@@ -123,15 +123,16 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
     }
 }
 
-/// Rewords a mode mismatch for `queue`. The node's own advice concerns only the one request that it
-/// refused, but a queue needs all its keys in raft mode.
+/// Rewords the error that `queue` gets if one of its keys is not in raft mode. The node's message
+/// covers only the one refused request, but a queue needs all its keys in raft mode.
 fn advise_raft_mode(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::ModeMismatch) {
         return error;
     }
     let message = "a queue needs all its keys in raft mode".to_owned();
     let error = CliError { message, ..error };
-    // A cluster that was created in broadcast mode says so, and refuses every `mode` command.
+    // Keep the node's hint if the cluster was created in broadcast mode. Such a cluster refuses
+    // every `mode` command, so the hint below would not help.
     if error.hint.as_deref().is_some_and(|hint| hint.contains("created in broadcast mode")) {
         return error;
     }

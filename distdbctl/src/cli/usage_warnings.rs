@@ -28,11 +28,11 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The longest wait for a local node to confirm a warning.
+/// The timeout for the extra request that asks a local node whether a usage warning applies.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The possible warnings about a command line. Before and after the command, only the first
-/// confirmed one is printed.
+/// The warnings that may apply to a valid but suspicious command line. At most one is printed
+/// before the command runs, and one after it: the first whose conditions hold.
 pub(crate) struct UsageWarnings<'a> {
     all: Vec<UsageWarning>,
     globals: GlobalFlags,
@@ -42,22 +42,24 @@ pub(crate) struct UsageWarnings<'a> {
 
 struct UsageWarning {
     timing: UsageWarningTiming,
-    /// The warning is printed only if all these conditions hold.
+    /// What must be true for the warning to be printed, such as "no key has this prefix". All
+    /// conditions must hold.
     conditions: Vec<UsageWarningCondition>,
     message: String,
-    /// Rewrites the typed command into the one that the user probably meant.
+    /// Turns the typed command line into the one that the user probably meant, which is printed
+    /// with the warning.
     suggestion: Option<Box<dyn Fn(RewritableCommandLine) -> RewritableCommandLine>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UsageWarningTiming {
-    /// Warn before the command runs, because it may wait or fail.
+    /// Print the warning before the command runs. This is for commands that may block or fail.
     Start,
-    /// Warn after the command has finished, whatever its exit code.
+    /// Print the warning after the command has finished, whatever its exit code.
     End,
-    /// Warn if the command has found no such key (exit code 1).
+    /// Print the warning only if the command has found no matching key (exit code 1).
     Miss,
-    /// Warn if the command has exited with 0.
+    /// Print the warning only if the command has exited with 0.
     Success,
 }
 
@@ -76,7 +78,8 @@ impl<'a> UsageWarnings<'a> {
     pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
         let globals = args.globals.clone();
         let is_interactive = output.is_terminal() && !output.is_json();
-        // With `--host`, each probe of the node costs another ssh login.
+        // Confirming a warning may need an extra request to the node. With `--host`, that costs
+        // another ssh login, so fewer warnings are checked.
         let setting =
             rules::UsageWarningContext { is_interactive, is_local: globals.host.is_none() };
         let mut all = Vec::new();
@@ -136,12 +139,13 @@ impl UsageWarning {
     }
 }
 
-/// Checks the conditions of warnings at the node. It never retries, and doesn't update the session.
+/// Sends the extra reads that confirm a usage warning, such as whether any key has a prefix. It
+/// never retries, and its reads are not recorded in the user's session.
 struct UsageWarningProbe<'a> {
     globals: &'a GlobalFlags,
     client: Option<CliNodeClient>,
-    /// Whether a request has failed. No further ones are sent then, so a silent node costs one
-    /// wait.
+    /// Whether a request to the node has failed. If so, no more are sent, so that an unresponsive
+    /// node delays the command by only one timeout.
     has_failed: bool,
 }
 

@@ -11,8 +11,8 @@ use serde::de::IgnoredAny;
 
 use crate::raw::connection::{ReceiveError, write_ready, zero_if_retryable};
 
-/// How much is kept of a reply that arrives in several reads: enough to see whether it is an error,
-/// and which.
+/// The most bytes that are buffered of a reply that arrives in several reads. They are enough to
+/// tell success from failure, and to read the error code.
 const HEAD_BYTES_MAX: usize = 4 * 1024;
 
 /// The prefixes of a successful reply to a request without an id, or with the id 0. Only replies
@@ -29,7 +29,8 @@ const WATCH_END: &[u8] = br#""end":true"#;
 #[derive(Debug)]
 pub struct ReplyCountingConnection {
     stream: UnixStream,
-    /// How many bytes of the current batch of requests have been sent; `None` once all are sent.
+    /// How many bytes of the requests given to `send` have been written to the socket; `None` once
+    /// all are written.
     sent: Option<usize>,
     unanswered: u64,
     /// The start of a reply whose end has not arrived yet.
@@ -104,9 +105,12 @@ impl ReplyCountingConnection {
         Ok(replies)
     }
 
-    /// Reads from the socket once, and counts the lines of watches. The watches must have started,
-    /// and must not send progress reports. An end marker that is split between two reads may count
-    /// as a change.
+    /// Reads from the socket once, and counts the key changes and the ended watches in the bytes
+    /// read.
+    ///
+    /// Every line that does not end a watch counts as a change. So the watches must have started,
+    /// and must not send progress reports. A watch's last line may be miscounted as a change if it
+    /// is split between two reads.
     pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<CountedWatchLines, ReceiveError> {
         let bytes = self.read(buffer)?;
         let ends = memmem::find_iter(bytes, WATCH_END).count() as u64;
@@ -121,8 +125,8 @@ impl ReplyCountingConnection {
         }
     }
 
-    /// Finds the newline that ends the next reply. With only one request unanswered, nothing
-    /// follows its reply, so only the last byte needs checking.
+    /// Returns the index of the newline that ends the next reply in `bytes`. If only one request is
+    /// unanswered, no other reply can follow, so only the last byte is checked.
     fn line_end(&self, bytes: &[u8]) -> Option<usize> {
         match bytes {
             _ if self.unanswered > 1 => memchr(b'\n', bytes),

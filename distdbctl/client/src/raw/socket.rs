@@ -74,12 +74,16 @@ pub fn open(
     if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
 }
 
-/// Delays a write while the daemon at `path` replays its log. If sent, the write could time out in
-/// the socket's buffer, with an unknown outcome. Other requests can safely wait there.
+/// Holds back a write request while the daemon at `path` replays its log at startup. The write
+/// could otherwise time out unread in the socket's buffer, and the client would not know whether it
+/// will be applied. Other requests are not held back.
 ///
-/// Returns the pause after which to call this again, or `None` if the request may be sent. The
-/// caller must keep its connection meanwhile, because closed ones would fill the daemon's listen
-/// queue. Fails if the deadline is near, or if another of the `sockets` may accept the write.
+/// Returns how long to sleep before calling this again, or `None` if the request may be sent. The
+/// caller must keep its connection open meanwhile, because closed connections would fill the
+/// daemon's listen queue.
+///
+/// Fails instead of waiting if the deadline is near, or if another of the `sockets` may accept the
+/// write.
 pub(crate) fn pause_before_sending(
     request: &Request,
     path: &Path,
@@ -132,11 +136,14 @@ fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == geteuid().as_raw()
 }
 
-/// Whether root (or our own user) must have given the socket's directory to `uid`.
+/// Whether the socket is in a directory that only a trusted user (root or our own user) can have
+/// given to `uid`. If so, a daemon that runs as `uid` is trusted too.
 ///
-/// The topmost directory in the path that has an untrusted owner must belong to `uid`. Its parent
-/// must not be writable by group or others, since anybody can create a directory in /tmp. It must
-/// also be the socket's parent or grandparent, which a daemon checks when it starts.
+/// The check looks at the topmost directory in the path whose owner is not trusted:
+///
+/// - It must belong to `uid`.
+/// - Its parent must not be writable by group or others: in /tmp, anybody can create a directory.
+/// - It must be the socket's parent or grandparent, because a starting daemon checks those two.
 fn is_directory_given_to(socket: &Path, uid: u32) -> bool {
     let socket = std::path::absolute(socket).unwrap_or_default();
     let ancestors =

@@ -59,7 +59,8 @@ impl Lease {
                 Err(error) => return error,
             };
             if let Ok(Err(_)) = timeout(check_in, validity.changed()).await {
-                // The renewal task has ended, so wait for the lease to run out.
+                // The channel is closed, so the task that renews the lease has ended. No update
+                // will come: sleep, and then check whether the lease has expired.
                 tokio::time::sleep(check_in).await;
             }
         }
@@ -152,8 +153,9 @@ impl Drop for RevokeLeaseOnDrop {
     }
 }
 
-/// Revokes a dropped lease, normally as a task. A runtime that shuts down drops its unfinished
-/// tasks; in that case, `Drop` revokes the lease with a blocking request.
+/// The revocation of a lease whose handle was dropped. It normally runs as a tokio task. If the
+/// runtime shuts down and drops that task unfinished, this type's `Drop` revokes the lease with a
+/// blocking request.
 struct PendingLeaseRevocation {
     id: LeaseId,
     client: Client,
@@ -192,8 +194,8 @@ async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
     client.request::<Revoked>(lease::revoke(id)).await.map(drop)
 }
 
-/// Renews a lease over a dedicated connection: first in the caller's task, and after `spawn` in a
-/// background task.
+/// Keeps a lease alive by renewing it over a dedicated connection. It runs in the caller's task
+/// until [`Self::spawn`] moves it to a background task.
 struct KeepAliveTask {
     link: Link,
     keep_alive: KeepAlive,
@@ -219,8 +221,8 @@ pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, E
             // The lease expired during an outage. Queue for the lock again with a new lease.
             Err(error) if error.is_lease_over() => {}
             Err(error) => {
-                // Revoke the lease before returning, so that the caller's next attempt to lock does
-                // not queue behind this one.
+                // Revoking the lease removes this failed attempt from the lock's queue. Do that
+                // before returning, or the caller's next attempt would wait behind this one.
                 let mut owner = owner;
                 owner.is_revoked = revoke(client.clone(), owner.id).await.is_ok();
                 return Err(error);
@@ -257,8 +259,8 @@ impl KeepAliveTask {
         }
     }
 
-    /// Renews the lease until enough of its TTL remains, then spawns the task that keeps renewing
-    /// it.
+    /// Starts the background task that renews the lease, and returns the [`Lease`]. First it renews
+    /// the lease, if necessary, until more than half of the TTL is left.
     async fn spawn(mut self, owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let freshen = async {
             while !self.keep_alive.is_fresh(Clock::Boot.now()) {

@@ -101,7 +101,9 @@ impl NodeLineReader {
     }
 }
 
-/// Async IO for a client state machine, such as a watch. It talks to one node at a time.
+/// A tokio connection that is dedicated to one long-running activity, such as a watch or the
+/// renewal of a lease. The activity is a state machine without IO; the link sends its requests and
+/// passes it the answers. It talks to one node at a time.
 #[derive(Debug)]
 pub struct Link {
     config: Config,
@@ -123,7 +125,10 @@ impl Link {
         Self::new(self.config.clone(), self.at)
     }
 
-    /// Drives a state machine until it yields an event. It is cancel safe.
+    /// Sends the requests of `machine` and passes it the node's answers, until it has an event for
+    /// the caller.
+    ///
+    /// This method is cancel safe.
     pub async fn next<M: Machine>(
         &mut self,
         machine: &mut M,

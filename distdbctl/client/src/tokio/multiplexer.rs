@@ -44,15 +44,17 @@ struct MultiplexerShared {
 
 #[derive(Debug, Default)]
 struct MultiplexerState {
-    /// The unanswered requests by id. Each keeps its permit until it is answered, even if its
-    /// caller has stopped waiting, so that [`IN_FLIGHT_MAX`] holds.
+    /// The unanswered requests by id, each with the channel for its answer and a semaphore permit.
+    /// The permits limit these requests to [`IN_FLIGHT_MAX`], so a request keeps its permit even if
+    /// its caller has stopped waiting.
     waiting: BTreeMap<u64, (oneshot::Sender<Vec<u8>>, OwnedSemaphorePermit)>,
     unsent: Vec<u8>,
     /// Why the connection has ended; `None` while it is open.
     end_reason: Option<ReceiveError>,
     /// The reason that the node gave for closing the connection.
     refusal: Option<Failure>,
-    /// Since when requests have been waiting without any answer.
+    /// Since when requests have been waiting without any answer from the node; `None` if no request
+    /// is waiting. Used to detect a hung node.
     silent_since: Option<Instant>,
 }
 
@@ -157,7 +159,8 @@ impl MultiplexerTask {
             self.0.has_unsent.notified().await;
             let unsent = std::mem::take(&mut lock(&self.0.state).unsent);
             if writer.write_all(&unsent).await.is_err() {
-                // Let the reader end the task, so that it first delivers the remaining answers.
+                // The write failed, but answers may still be waiting in the socket. Never return,
+                // so that the reading half can deliver them before it ends the connection's task.
                 return std::future::pending().await;
             }
         }

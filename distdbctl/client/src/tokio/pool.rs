@@ -22,13 +22,16 @@ use crate::tokio::multiplexer::RequestMultiplexer;
 #[derive(Debug)]
 pub(super) struct ConnectionPool {
     pub(super) config: Config,
-    /// After a blocking revocation of a dropped lease has failed, no other is tried before this
-    /// deadline. A program with many leases and no quorum would otherwise wait for each.
+    /// Until this deadline, dropping a lease does not block to revoke it. It is set when such a
+    /// blocking revocation fails. Otherwise a program that drops many leases while the cluster has
+    /// no quorum would wait for one timeout per lease.
     pub(super) skip_revocations_until: Mutex<Option<Deadline>>,
     current: Mutex<ActivePoolConnection>,
-    /// The request id generators that are not in use. Each request in flight borrows one, and so
-    /// has its own client id: a node remembers only the latest writes of a client id, and thousands
-    /// of other requests may overtake a retry.
+    /// The request id generators that are not in use; each has its own client id.
+    ///
+    /// To recognize a retried write, a node remembers only the latest writes of each client id.
+    /// With one shared id, thousands of concurrent writes could make it forget a write before its
+    /// retry arrives. So each request in flight borrows a generator for itself.
     idle_ids: Mutex<Vec<RequestIds>>,
 }
 
@@ -148,8 +151,8 @@ impl ConnectionPool {
         let line = self.config.encode(call);
         let may_change = call.request.may_change();
         if line.len() > LINE_BYTES_MAX {
-            // Refuse the request here: the node would close the connection, which other requests
-            // share.
+            // Don't send an oversized request: the node would close the connection, and so fail the
+            // other requests that share it.
             let message =
                 format!("the request has {} bytes; the limit is {LINE_BYTES_MAX}", line.len());
             return Err(invalid(ErrorCode::TooLarge, message));
@@ -207,8 +210,9 @@ impl ConnectionPool {
     }
 }
 
-/// Passes an answer, a line or a frame, to `attempts`, and leaves only its JSON in `answer`. A
-/// malformed frame counts as a malformed line.
+/// Passes the JSON of a node's answer to `attempts`, which decides whether to retry. If `answer` is
+/// a binary frame, it is reduced to its JSON in place. A malformed frame is treated like malformed
+/// JSON.
 fn on_answer<R: DeserializeOwned>(
     attempts: &mut Attempts,
     answer: &mut Vec<u8>,

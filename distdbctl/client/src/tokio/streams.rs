@@ -117,7 +117,8 @@ impl Stream for Observer {
     }
 }
 
-/// A future that yields a stream's next item, and the state from which to produce the one after.
+/// One step of a [`TryUnfoldStream`]: a future that yields the next item `T`, and the state `S` to
+/// pass to the following step.
 type NextItemFuture<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
 
 /// A stream that calls `step` on a state for each item, and ends after the first error.

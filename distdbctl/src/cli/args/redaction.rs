@@ -6,15 +6,16 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::formats::excerpt::excerpt;
 
-/// A longer word of lowercase letters is more likely a passphrase than a mistyped flag or command.
+/// The longest refused argument that a usage error repeats in full. A longer word is more likely a
+/// passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;
 
-/// How many characters of a refused argument are shown after its leading dashes. Five are enough to
-/// show the `-----BEGIN` of a PEM key.
+/// How many characters, not counting leading dashes, a usage error shows of an argument that may be
+/// a secret. Five are enough to show the `-----BEGIN` of a PEM key.
 const SHOWN_CHARS: usize = 5;
 
-/// The longest invalid flag value that is shown in full. No duration, time, address or number is
-/// longer.
+/// The longest invalid flag value that a usage error repeats in full. No duration, time, address or
+/// number is longer, so a longer value may be a secret.
 const TYPED_VALUE_BYTES_MAX: usize = 48;
 
 /// Renders clap's error, shortening the refused argument if it could be a secret.
@@ -24,7 +25,8 @@ pub(super) fn render(error: &clap::Error) -> String {
     let (context, shorten): (_, fn(&str) -> String) = match error.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, shorten_unless_name),
         ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, shorten_unless_name),
-        // clap reads a value such as `-oXYZ` as the flag `-o` with the value `XYZ`.
+        // A flag's value may be a secret too: clap reads a secret that starts with a dash, such as
+        // `-oXYZ`, as the flag `-o` with the value `XYZ`.
         ErrorKind::InvalidValue | ErrorKind::TooManyValues => {
             (ContextKind::InvalidValue, shorten_unless_name)
         }
@@ -32,18 +34,20 @@ pub(super) fn render(error: &clap::Error) -> String {
         _ => return text,
     };
     let Some(ContextValue::String(refused)) = error.get(context) else { return text };
-    // Rendering strips escape sequences and control characters, also from the argument.
+    // clap has stripped escape sequences and control characters from `text`. Strip them from the
+    // argument in the same way, so that `replace` finds it in `text`.
     let rendered = clap::builder::StyledStr::from(refused).to_string();
     let shown = shorten(&rendered);
     if shown == rendered { text } else { text.replace(&rendered, &shown) }
 }
 
-/// The shortest word that counts as a secret. Random tokens and the lines of a PEM key are at least
-/// this long, and few ordinary words are.
+/// The shortest word that is hidden from error messages as a possible secret. Random tokens and the
+/// lines of a PEM key are at least this long, and few ordinary words are.
 const TOKEN_BYTES_MIN: usize = 16;
 
-/// Whether a value contains what looks like a token, a generated password or a key. A suggested
-/// command repeats all other values exactly, so that it can be pasted.
+/// Whether `value` contains what looks like a token, a generated password or a PEM key. When an
+/// error message suggests a corrected command, it hides only such values, so that most suggestions
+/// can be pasted as they are.
 pub(super) fn looks_secret(value: &OsStr) -> bool {
     let is_separator = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+-_".contains(byte);
     let is_token = |word: &[u8]| {
@@ -54,8 +58,8 @@ pub(super) fn looks_secret(value: &OsStr) -> bool {
     bytes.starts_with(b"-----BEGIN") || bytes.split(is_separator).any(is_token)
 }
 
-/// Returns `word` unchanged if it looks like the name of a flag or command, and otherwise only its
-/// first characters.
+/// Shortens a refused argument to its first characters, so that a usage error reveals no secret. A
+/// word that looks like the name of a flag or command is returned unchanged.
 fn shorten_unless_name(word: &str) -> String {
     let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte == b'-' || byte == b'_';
     if word.len() <= NAME_BYTES_MAX && word.bytes().all(is_name_byte) {

@@ -25,10 +25,11 @@ use crate::term::error::CliError;
 /// The manual page that lists other tools' commands with their distdbctl equivalents.
 pub(crate) const TOPIC: &str = "etcdctl";
 
-/// Why a line has no translation.
+/// Why another tool's command line, such as etcdctl's, can't be translated into a distdbctl
+/// command.
 #[derive(Debug)]
 enum CliTranslationError {
-    /// No rule fits the line, so the user gets the parser's original error.
+    /// No translation rule fits the command line, so the user sees clap's original usage error.
     Unknown,
     /// No single distdbctl command has the same effect. The error says what to do instead.
     NoEquivalent(CliError),
@@ -125,8 +126,8 @@ pub(crate) fn is_known(word: &str) -> bool {
     RULES.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
 }
 
-/// Whether the line has Consul's `-http-addr` or `-shell`, which clap would misread as a group of
-/// short flags that includes `-h`.
+/// Whether the command line has Consul's flag `-http-addr` or `-shell`. clap reads these as groups
+/// of one-letter flags, finds `-h` among them, and would wrongly show the help.
 pub(crate) fn has_false_help(words: &[OsString]) -> bool {
     let name =
         |word: &OsStr| word.to_str().and_then(|text| text.split('=').next().map(str::to_owned));
@@ -172,8 +173,9 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     }
 }
 
-/// Only suggests the translation if a removed flag follows the key. That flag may have been meant
-/// as the value, and without it the command would read the value from stdin.
+/// Prevents a translated line such as `put KEY --debug` from running, and shows it as a suggestion
+/// instead. The translation has dropped the flag after the key, but the user may have meant it as
+/// the value. Without it, the command would read the value from stdin.
 fn suggest_if_value_lost(line: &mut RewritableCommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();

@@ -5,8 +5,9 @@ use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
 
-/// If a flag's duration is usually below a second, a number without a unit that is at least this
-/// large was probably meant as milliseconds.
+/// The threshold for warning about a duration without a unit, for arguments that are usually below
+/// a second. Such a number counts as seconds, but from this value on, the user probably meant
+/// milliseconds.
 const BARE_SECONDS_MIN: u64 = 10;
 
 /// Returns the warnings about the values in a command line that `definition` has parsed.

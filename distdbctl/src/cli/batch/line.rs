@@ -23,10 +23,11 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::OutputFormat;
 use crate::term::output::CliOutputStreams;
 
-/// How to print the reply to a line. For a list, the request is kept too, so that a truncated reply
-/// can be detected.
+/// How to print the reply to one line of a batch. If the line lists keys, the variant also holds
+/// its request, which is needed to detect a truncated reply.
 pub(super) enum BatchReplyFormat {
-    /// The line was a command: print the warnings, and then the reply in that command's format.
+    /// The line was a distdbctl command rather than JSON. Print the warnings in the `Vec`, and then
+    /// the reply in that command's output format.
     Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
     /// The line was a JSON request: print the reply as JSON, with the line's original id.
     Line(Option<Id>, Option<Box<Request>>),

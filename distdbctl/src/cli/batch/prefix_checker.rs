@@ -9,13 +9,14 @@ use crate::support::{operands, prefix_warnings};
 use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// How many prefix deletions of a batch are checked. Each check is a request that stalls the
-/// pipeline, and a batch may delete thousands of prefixes.
+/// How many `delete --prefix` lines of a batch are checked for a mistaken prefix. Each check is an
+/// extra request that stalls the batch, and a batch may have thousands of such lines.
 const CHECKED_DELETES_MAX: usize = 16;
 const CHECKED_RULES_MAX: usize = 16;
 
-/// Prints the warnings about a batch line that need extra requests. It opens its own connection
-/// when first needed, so its requests may overtake the lines in flight.
+/// Warns about likely mistakes in batch lines that only a query to the node can detect, such as a
+/// wrong prefix. The queries use a separate connection, opened on first use, so they may not see
+/// the effects of earlier lines that are still in flight.
 pub(super) struct BatchPrefixChecker {
     client: CliNodeClient,
     style: StderrMessageStyle,

@@ -21,8 +21,8 @@ use crate::support::pipeline::{
 use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// The longest command. It fits a value and its `--if-value`, each up to five times as long when
-/// quoted, plus a margin.
+/// The size limit of one command in a batch. A `put` can hold two values (the new one and
+/// `--if-value`), and shell quoting can make each five times as long. The rest is a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 
 /// Reads the commands of a batch from a file or stream, and yields their requests.
@@ -118,8 +118,9 @@ impl BatchScript {
         let is_json = matches!(open.form, BatchCommandSyntax::Request(..));
         let (parsed, is_end_ambiguous) = match open.form {
             BatchCommandSyntax::Request(json, nesting) => {
-                // If the JSON is still open, an unescaped quote may have ended the value early. The
-                // following lines could then be the rest of that value.
+                // Decide whether this request may continue on the next lines. If it has a value and
+                // its brackets are still open, an unescaped quote may have ended the value early.
+                // The next lines could then be the rest of the value, and must not run as commands.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)
@@ -148,8 +149,8 @@ impl BatchScript {
                 .note(&format!("warning: line {line}: {warning}"));
         }
         match parsed {
-            // Only a long command can exceed the limit: quoting and JSON make its request at most
-            // six times as long.
+            // Quoting and JSON encoding make a request at most six times as long as its command. So
+            // the exact size is checked only for commands above an eighth of the limit.
             Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let error = at_line(open.first_line, why);
@@ -191,8 +192,9 @@ impl PartialBatchCommand {
                 for byte in line {
                     nesting.take(*byte);
                 }
-                // A one-line request that only lacks its closing bracket is refused at once,
-                // instead of swallowing the following lines.
+                // A JSON request continues after its first line only if that line ends inside a
+                // string, or with `{`, `[` or `,`. Otherwise a forgotten closing bracket would make
+                // the request swallow the following lines.
                 let goes_on = number > self.first_line
                     || nesting.is_in_string()
                     || matches!(line.trim_ascii_end(), [.., b'{' | b'[' | b',']);
@@ -219,8 +221,8 @@ impl PartialBatchCommand {
     }
 }
 
-/// Whether the request exceeds the protocol's line limit, for which the node would close the
-/// connection. A command needs a margin, because its id and timeout are added later.
+/// Whether the request exceeds the protocol's line limit, which would make the node close the
+/// connection. For a command, 64 bytes are reserved for the id and timeout that are added later.
 fn is_too_long(outgoing: &Asked) -> bool {
     match outgoing {
         Asked::Command(call) => call.to_line().len() + 64 > LINE_BYTES_MAX,

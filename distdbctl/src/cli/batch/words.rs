@@ -15,9 +15,11 @@ pub(super) struct ShellWords {
     /// The word index and byte offset of each CR that belongs to a CRLF inside quotes.
     quoted_crs: Vec<(usize, usize)>,
     has_odd_quote: bool,
-    /// Whether the open quote is more likely ordinary punctuation, like the apostrophe in `it's`.
+    /// Whether the quote character that opened the current quoted text was probably meant as
+    /// punctuation, like the apostrophe in `it's`.
     is_punctuation: bool,
-    /// Whether a quote has just closed a word in the position of a value: the third or a later one.
+    /// Whether a quoted value has just ended. The third word and later ones count as values, as in
+    /// `put KEY 'VALUE'`. More text after it suggests that the value had an unescaped quote.
     is_after_value: bool,
 }
 
@@ -58,8 +60,9 @@ impl ShellWords {
                 (None, _) if rest.len() <= blanks => break,
                 (None, b'\r') if end.is_empty() => return Err(ShellSyntaxError::CarriageReturns),
                 (None, b'#') if !self.is_in_word => {
-                    // Skip the comment only up to a CR, so that input with CR line endings is
-                    // detected.
+                    // Skip a `#` comment. If the line has no newline, stop at the first CR: the
+                    // input may use CR line endings, which the match arm above must see to report
+                    // them.
                     let length = memchr::memchr(b'\r', rest).filter(|_| end.is_empty());
                     &rest[length.unwrap_or(rest.len())..]
                 }
@@ -69,7 +72,8 @@ impl ShellWords {
         if self.quote.is_none() {
             return Ok(true);
         }
-        // In a Windows path such as "C:\dir\", the final backslash escapes the closing quote.
+        // A quote is still open at the end of the line. A likely cause is a Windows path such as
+        // "C:\dir\", whose final backslash escapes the closing quote by accident.
         let is_path = matches!(&self.word()[..], [b'A'..=b'Z', b':', b'\\', path @ .., b'"'] if !path.contains(&b'"'));
         match self.quote {
             Some(QuoteState::Double) if self.is_punctuation || is_path => {
@@ -91,8 +95,8 @@ impl ShellWords {
         self.quote.map(|quote| if quote == QuoteState::Double { '"' } else { '\'' })
     }
 
-    /// Whether a quote occurs within a word, or text follows a quoted value. Both suggest that a
-    /// quote in the value was not escaped.
+    /// Whether the command probably has an unescaped quote inside a value. The signs are a quote in
+    /// the middle of a word, or more text after a quoted value.
     pub(super) fn has_odd_quote(&self) -> bool {
         self.has_odd_quote
     }
@@ -192,9 +196,11 @@ impl ShellWords {
     }
 }
 
-/// Whether the quote between `before` and `after` is punctuation, as in `it's`, `users'`,
-/// `O'Brien`, `l'eau` or `5"`. If such a quote stayed open, the next opening quote would close it,
-/// and the lines of that quoted value would run as commands.
+/// Whether `quote`, between the texts `before` and `after`, is probably punctuation, as in `it's`,
+/// `users'`, `O'Brien`, `l'eau` or `5"`.
+///
+/// A batch refuses to continue such a quote on the next line. The opening quote of a later value
+/// would close it, and the lines of that value would then run as commands.
 fn is_punctuation(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);

@@ -13,8 +13,8 @@ macro_rules! files {
     ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
 }
 
-/// The pages about topics other than commands. Each file starts with the title
-/// `# NAME(SECTION): SUMMARY`.
+/// The Markdown texts of the manual's guides, that is, of the pages that are not about one command.
+/// Each starts with the title `# NAME(SECTION): SUMMARY`.
 const TOPICS: [&str; 33] = files![
     "tutorial",
     "distdb",
@@ -70,7 +70,8 @@ const COMMON_COMMANDS: [&str; 17] = [
     "status", "explain", "member", "apply", "exec", "backup",
 ];
 
-/// How many of the [`COMMON_COMMANDS`] fit on a screen of 24 lines.
+/// How many of the [`COMMON_COMMANDS`] are listed when `distdbctl` runs without arguments. With
+/// this many, that help fits on a screen of 24 lines.
 const COMMANDS_PER_SCREEN: usize = 14;
 
 /// The sections of distdbctl(1) that `--help` leaves out, so that its lists are easy to find.
@@ -107,8 +108,8 @@ pub(crate) fn index() -> ManualPage {
     index
 }
 
-/// If `word` names a task such as "rotate", returns only the section with the steps for it. They
-/// would be hard to find in the middle of a long page.
+/// For `help WORD` with a task such as "rotate", returns only the manual's section about that task.
+/// The section would be hard to find in the middle of its long page.
 fn task_section(word: &str) -> Option<ManualPage> {
     let (topic, heading) = match word {
         "rotate" | "rotation" => ("cluster", "Adding and rotating secrets"),
@@ -135,7 +136,8 @@ fn task_section(word: &str) -> Option<ManualPage> {
     Some(section)
 }
 
-/// Finds the page for `word`, which is the name of a topic or a command, an alias, or a task.
+/// Finds the manual page that `help WORD` shows. `word` may name a guide, a command, a synonym of
+/// either, or a task such as "rotate".
 pub(crate) fn page(word: &str) -> Option<ManualPage> {
     if let Some(section) = task_section(word) {
         return Some(section);
@@ -161,8 +163,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
         "consul" => translation::TOPIC,
-        // Other tools have a `restore` command too, but our own page takes precedence over the page
-        // that translates their commands.
+        // Show distdb's own page about restoring. Without this arm, the next one would show the
+        // page for etcdctl users, because `restore` is also a command that gets translated.
         "restore" => "restore",
         name if translation::is_known(name) && root.find_subcommand(name).is_none() => {
             translation::TOPIC
@@ -173,8 +175,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
     pages().into_iter().find(|page| page.topic() == word || page.name == word)
 }
 
-/// Returns the topic whose page best matches `word`: preferably one that has the word in its
-/// summary, and otherwise the one that uses it most often.
+/// Returns the name of the guide to recommend when `help WORD` finds no page. A guide with `word`
+/// in its summary is preferred; otherwise, the guide that uses `word` most often.
 pub(crate) fn guide_to(word: &str) -> Option<String> {
     let uses = |text: &str| {
         let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
@@ -244,8 +246,8 @@ fn see_also(text: &str) -> Vec<MarkdownBlock> {
     vec![MarkdownBlock::heading("See also"), MarkdownBlock::Paragraph(names.join(", "))]
 }
 
-/// Returns the content that replaces a paragraph which consists only of a link to `part`, or `None`
-/// if the link is an ordinary one.
+/// Implements includes in the manual: a paragraph that is only a link to `part` is replaced with
+/// that part's content. Returns the content, or `None` if the link should stay a link.
 fn included_blocks(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     let [file] = match part {
         "generated/exit-codes.md" => files!["generated/exit-codes"],

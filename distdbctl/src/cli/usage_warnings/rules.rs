@@ -29,7 +29,8 @@ use crate::term::quoting::quoted;
 const TEXT_FILE_EXTENSIONS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env properties \
     xml txt csv tsv pem crt hcl";
 
-/// The circumstances of a command that decide which warnings are worth checking.
+/// How distdbctl is being run: on a terminal or not, and with a local or remote node. This decides
+/// which usage warnings are worth an extra request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UsageWarningContext {
     /// Whether a person reads the output: it goes to a terminal, and is not JSON.
@@ -37,8 +38,8 @@ pub(super) struct UsageWarningContext {
     pub(super) is_local: bool,
 }
 
-/// Rewrites a command for one key into the command for all keys with a prefix. Its arguments are
-/// the line, the key and the prefix.
+/// Builds the command to suggest when the user gave a key but probably meant a prefix, such as
+/// `list app/` for `get app/`. Its arguments are the typed command line, the key and the prefix.
 type PrefixCommandRewrite = fn(RewritableCommandLine, &str, &str) -> RewritableCommandLine;
 
 impl UsageWarningContext {
@@ -56,9 +57,11 @@ impl UsageWarningContext {
             {
                 vec![revision_zero()]
             }
-            // A probe would look up the key without decoding the escapes of `--binary`.
+            // No warnings with `--binary`: the read that confirms a warning would not decode the
+            // key's escapes, and so would look up the wrong key.
             _ if command.is_binary() => Vec::new(),
-            // A probe would see the current keys, not those at `--rev` or `--at`.
+            // No warnings with `--rev` or `--at`: the read that confirms a warning would see the
+            // current keys, not the past ones.
             Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev.is_some() || when.at.is_some() =>
             {
@@ -126,7 +129,9 @@ impl UsageWarningContext {
         warnings
     }
 
-    /// Whether even an ordinary-looking argument is worth an extra request to the node.
+    /// Whether to query the node for possible mistakes even if the argument doesn't look
+    /// suspicious. That extra request is sent only for a person at a terminal, and only to a local
+    /// node.
     fn checks_ordinary_arguments(self) -> bool {
         self.is_interactive && self.is_local
     }
@@ -203,7 +208,8 @@ impl UsageWarningContext {
             let prefix = prefix.to_owned();
             let warning = no_key_begins(&prefix, timing, "")
                 .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
-            // Never suggest an empty prefix for `delete`, because it would match every key.
+            // Never suggest `delete` with an empty prefix, which would delete every key. Of the
+            // commands that take a prefix, only `delete` uses the timing `Miss`.
             if !other.is_empty() || timing != UsageWarningTiming::Miss {
                 warnings.push(warning.suggesting(move |line| line.replacing(&prefix, &other)));
             }
@@ -260,7 +266,7 @@ fn output_file(prefix: &str) -> UsageWarning {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
     let warning = no_key_begins(prefix, UsageWarningTiming::End, detail);
-    // Never suggest a redirection that would overwrite a file.
+    // If the file exists, don't suggest `> FILE`, because that would overwrite it.
     if Path::new(prefix).exists() {
         return warning;
     }

@@ -37,8 +37,8 @@ fn empty_value(subject: &str) -> UsageWarning {
     UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyStdin)
 }
 
-/// The warning for a lock that is held until stdin ends, if stdin ends at once. That happens with
-/// `distdbctl lock NAME &` in a script, and under cron and systemd.
+/// Returns a warning if stdin will end immediately, for a command that holds a lock only until
+/// stdin ends. That happens with `distdbctl lock NAME &` in a script, and under cron and systemd.
 fn released_at_once(effect: &str, advice: &str) -> Option<UsageWarning> {
     let cause = why_stdin_ends_at_once()?;
     let message = format!("warning: {effect} at once, because {cause}; to keep it, {advice}");

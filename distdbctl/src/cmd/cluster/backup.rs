@@ -104,8 +104,9 @@ fn back_up_once(
         Some(file) => replacing::finish(file, output)?,
         None => output.flush()?,
     }
-    // `backup status` writes a backup to a file named "status". That is probably a mistake, so it
-    // must not clear the alert for an overdue backup.
+    // Tell the cluster that a backup was made, which clears its alert about an overdue backup. Skip
+    // that if the file name is a word such as `status`: the user probably took it for a subcommand,
+    // and didn't mean to make a backup.
     if !path.is_some_and(flags::is_question) {
         report(client, spec);
     }

@@ -21,8 +21,9 @@ pub(crate) fn bridge(
 ) -> Result<CliExitCode, CliError> {
     let mut globals = globals.clone();
     let mut skips_own_daemon = false;
-    // Fall back to the system's daemon. Unlike a local command, do so even if the user has a daemon
-    // of their own that is down, because scripts written for earlier releases rely on it.
+    // If no socket is found, fall back to the system-wide daemon. A local command doesn't do that
+    // if the user's own daemon is merely down. `--host` does, because scripts written for earlier
+    // releases rely on it.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
         skips_own_daemon = globals.socket.is_empty()
             && !sockets::runtime_dir(&globals).is_ok_and(|dir| dir == Path::new(discovery::SYSTEM));
@@ -45,8 +46,8 @@ pub(crate) fn bridge(
     let mut requests =
         requests.map_err(|error| CliError::new(LocalErrorCode::Input, error.to_string()))?;
     std::thread::spawn(move || {
-        // At the end of stdin or on an error, the client is gone. Close the socket to end its
-        // watches.
+        // Forward stdin to the daemon. When stdin ends or the copy fails, the remote client is
+        // gone, so close the socket to make the daemon end that client's watches.
         let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
         let _ = requests.shutdown(Shutdown::Both);
     });

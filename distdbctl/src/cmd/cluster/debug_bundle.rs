@@ -30,8 +30,8 @@ pub(crate) enum DebugCommand {
     },
 }
 
-/// The timeout for each of the two steps: listing the members, and fetching their reports in
-/// parallel.
+/// The timeout for each of the two steps of `debug bundle`: listing the members, and fetching all
+/// their reports in parallel.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn bundle(
@@ -75,7 +75,8 @@ pub(crate) fn bundle(
     Ok(CliExitCode::DONE)
 }
 
-/// Queries all selected sockets. Returns the first one whose node answers, and its list of members.
+/// Requests the list of members from each socket that the flags select, or else from all local
+/// sockets. Returns the first socket whose node answers, together with its answer.
 fn first_answer(globals: &GlobalFlags) -> Result<(PathBuf, Members), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let answers =

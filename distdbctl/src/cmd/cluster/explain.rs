@@ -43,8 +43,8 @@ pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), to_output))
 }
 
-/// Runs `explain`, and adds the halted rollouts to the node's facts. In a batch, [`explain`] is
-/// used instead, which omits them.
+/// Runs `explain`: prints the node's diagnosis, plus a line for each configuration rollout that was
+/// halted by a failure. A batch uses [`explain`] instead, which doesn't look for rollouts.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &ExplainArgs,
@@ -66,7 +66,8 @@ fn to_output(reply: cluster::Explain) -> CommandOutput<cluster::Explain> {
     CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).fail_unless(is_ok)
 }
 
-/// Formats the verdict, the facts that it follows from, and the suggested next step.
+/// Formats the output of `explain`: the node's diagnosis, the facts that support it, and the
+/// suggested next step.
 fn screen(reply: &cluster::Explain) -> String {
     let width = reply.facts.iter().map(|fact| fact.what.chars().count()).max().unwrap_or(0);
     let mut lines = vec![reply.verdict.clone()];

@@ -170,7 +170,7 @@ fn requested_fault(fault: FaultCommand) -> Result<Option<fault::Fault>, CliError
     }))
 }
 
-/// The argument that selects all peers. It is not a valid node name.
+/// The word that stands for all peers in the arguments of `fault`. No node can have this name.
 const ALL_PEERS: &str = "*";
 
 /// Converts peer arguments for the protocol, in which an empty list means all peers.

@@ -20,8 +20,9 @@ pub(crate) struct InitArgs {
     force: bool,
 }
 
-/// Runs `init`. It first fetches the node's "other data" warning, because the node reports that
-/// only while it is empty.
+/// Runs `init`. The node may have found another node's data beside its own empty directory. It
+/// reports that warning only until it is in a cluster, so the warning is fetched before the cluster
+/// is created.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &InitArgs,

@@ -27,8 +27,9 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The timeout for requests that only feed a warning; long enough for an election. If one times
-/// out, the command goes ahead and reports its own error.
+/// The timeout for the extra requests with which `member` commands decide whether to print a
+/// warning. It is long enough for a leader election. After a timeout, the command runs without the
+/// warning.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
@@ -84,8 +85,8 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
     })
 }
 
-/// Runs `member remove`. The data for its warnings is fetched first, because the connected node may
-/// be the one that is removed.
+/// Runs `member remove`. It queries the node for possible warnings before the removal, because the
+/// node that it is connected to may be the one that is removed.
 pub(crate) fn remove(
     client: &mut CliNodeClient,
     args: MemberRemoveArgs,

@@ -90,8 +90,8 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     })
 }
 
-/// Describes a removal, and lists the remaining secrets, so that an operator notices having removed
-/// the wrong one.
+/// Formats the output of `secret remove`. It lists the ids of the remaining secrets, so that an
+/// operator notices if the wrong secret was removed.
 fn removal_summary(removed: InvitationId, reply: &SecretList) -> String {
     if reply.secrets.is_empty() {
         return "no secret is left, so new machines need a token".to_owned();

@@ -93,7 +93,8 @@ pub(crate) fn status_of_one(
     }
     let mut client = CliNodeClient::new(globals)?;
     let found: Status = decode::result(&status().send(&mut client)?)?;
-    // An agent that is not connected to any member can't list the members.
+    // Print only this node's status for scripts, and for an agent (a node that forwards requests to
+    // the members) without a connection, which can't list the members.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }
@@ -154,7 +155,8 @@ fn show(
     output.answer(&table.fail_unless(is_ok))
 }
 
-/// Summarizes the statuses in one line that starts with `OK`, `DEGRADED` or `NOT READY`.
+/// Summarizes the nodes' statuses in one line that starts with `OK`, `DEGRADED` or `NOT READY`.
+/// `others` are further problems to include, such as a node that did not answer.
 fn verdict(found: &[Status], others: &[String]) -> String {
     let all: BTreeSet<_> = found.iter().flat_map(issues).chain(others.iter().cloned()).collect();
     if let (true, Some(status)) = (all.is_empty(), found.first()) {
@@ -164,7 +166,7 @@ fn verdict(found: &[Status], others: &[String]) -> String {
     format!("{word}: {}. See distdbctl explain", Vec::from_iter(all).join("; "))
 }
 
-/// Lists the problems that one node's status shows, both its own and those of its peers.
+/// Describes each problem in one node's status, such as a full disk or an unreachable peer.
 fn issues(status: &Status) -> Vec<String> {
     let full = |name| format!("the disk of {name} is full");
     let is = |name, progress: MemberProgress| format!("{name} is {}", progress.in_words());
@@ -206,8 +208,8 @@ fn to_output(found: Vec<Status>) -> CommandOutput<Status> {
     CommandOutput::each(text, found).fail_unless(is_ok)
 }
 
-/// Builds a table with `columns`. The columns for zones and agents are omitted if the cluster has
-/// neither, so that its output stays as in earlier releases.
+/// Builds the table that `status` prints, with one row per node. If the cluster has no zones and no
+/// agents, their columns are omitted, so that the output stays as in earlier releases.
 fn table(columns: &'static [&'static str], found: &[Status]) -> TextOutput {
     let has_zones = found.iter().any(|status| !status.zones.is_empty());
     let has_agents = found.iter().any(|status| status.agents.is_some());
@@ -292,8 +294,8 @@ pub(crate) fn members() -> PreparedRequest {
         const WITH_URLS: &[&str] =
             &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
         const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
-        // Add the optional columns only if the cluster has zones, gateways or one-way links, so
-        // that the output of other clusters stays as in earlier releases.
+        // The columns `zone`, `client_urls` and `link` appear only if the cluster has zones,
+        // gateways or one-way links. For other clusters, the output stays as in earlier releases.
         let has_zones = members.iter().any(|listed| listed.zone.is_some());
         let has_urls = has_zones || members.iter().any(|listed| !listed.client_urls.is_empty());
         let has_one_way = has_zones || members.iter().any(|listed| listed.one_way);

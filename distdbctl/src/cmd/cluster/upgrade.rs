@@ -19,7 +19,7 @@ pub(crate) enum UpgradeCommand {
     Finalize,
 }
 
-/// The cluster version that raises the default age of the history from an hour to 30 days.
+/// The first cluster version that keeps history for 30 days by default, instead of one hour.
 const LONG_HISTORY_VERSION: u32 = 3;
 
 /// Runs `upgrade finalize`. It first reads the cluster version, so that it warns about the longer
@@ -35,8 +35,8 @@ pub(crate) fn run(
     request(has_short_history).run(client, output)
 }
 
-/// Prepares `upgrade finalize` for a batch. The previous cluster version is unknown there, so it is
-/// assumed to have had the short history retention.
+/// Prepares `upgrade finalize` for a batch. A batch can't read the old cluster version first, so it
+/// warns that history is now kept longer even if that was already so.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

@@ -35,8 +35,9 @@ impl WaitArgs {
     }
 }
 
-/// Runs `wait` outside a batch, which adds two things. The node first catches up with the session.
-/// And a wait on an agent continues when the agent switches to another member.
+/// Runs `wait` outside a batch. Unlike in a batch, the node first catches up with what the user's
+/// session has seen. Also, if the node is an agent, which forwards requests to a member, the wait
+/// continues after it switches members.
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &WaitArgs,
@@ -61,7 +62,8 @@ pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::new(Request::Wait(condition), to_output).explaining(timeout_as_answer))
 }
 
-/// Reports a timeout as "the condition was not met" rather than as an unavailable node.
+/// Converts a timeout of `wait` into the error "the condition was not met", so that it isn't
+/// reported as an unavailable node.
 fn timeout_as_answer(error: CliError) -> CliError {
     match error.code {
         CliErrorCode::Node(ErrorCode::Timeout) => {
@@ -71,8 +73,9 @@ fn timeout_as_answer(error: CliError) -> CliError {
     }
 }
 
-/// Before waiting for a key, makes the node catch up with the session. A node that is behind may
-/// still have a key that the session has deleted.
+/// Before `wait key`, reads the key once, which makes the node catch up with the writes of the
+/// user's session. A lagging node could otherwise end the wait with a key that the session has
+/// already deleted.
 fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
@@ -82,8 +85,9 @@ fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliErro
     Ok(())
 }
 
-/// Sends the wait request. A wait fails when its member stops; if the node is an agent, the wait is
-/// repeated once the agent has switched to another member.
+/// Sends the `wait` request, and prints the answer. If the node is an agent, it forwards the
+/// request to a member, and the wait fails when that member stops. The request is then repeated
+/// once the agent has switched to another member.
 fn wait_across_members(
     globals: &GlobalFlags,
     mut client: CliNodeClient,
@@ -104,13 +108,16 @@ fn wait_across_members(
     }
 }
 
-/// Retries `hello` after a transient error, and returns whether the node answers as an agent.
+/// After a `wait` has failed with a transient `error`, sends `hello` until the node answers.
+/// Returns `true` if the node is an agent (it forwards requests to a member), so that the wait can
+/// be repeated.
 fn is_agent_reconnected(
     client: &mut CliNodeClient,
     mut error: CliError,
     deadline: Deadline,
 ) -> bool {
-    /// Enough retries to outlast the time that an agent stays with a member that is stopping.
+    /// The most `hello` requests to send. Together they last longer than an agent needs to leave a
+    /// member that is stopping.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {
         let pause = client.pause_after(&error);

@@ -19,8 +19,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The largest file or directory, since it is read into memory completely. This is four times what
-/// one transaction can change.
+/// The size limit for the file or directory that `apply` reads, all of which is held in memory. It
+/// is four times what one transaction can change.
 const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, ClapArgs)]
@@ -50,7 +50,8 @@ pub(crate) fn apply(
 ) -> Result<CliExitCode, CliError> {
     let path = &args.path;
     let prefix = args.prefix.read()?;
-    // Require a separator at the end: the prefix `app` would write `appport`, and prune `apple/`.
+    // The prefix must end in a separator such as `/`. With the prefix `app`, the setting `port`
+    // would become the key `appport`, and `--prune` would delete keys under `apple/`.
     if prefix.ends_with(|last: char| last.is_alphanumeric() || last == '*') {
         let hint = if Path::new(&prefix).is_file() && !path.exists() && path != Path::new("-") {
             "the file comes first: apply PATH PREFIX".to_owned()

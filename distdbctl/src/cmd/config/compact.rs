@@ -41,7 +41,8 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Compact(keep), to_output))
 }
 
-/// Runs `compact` outside a batch, and also warns about rollouts that needed the deleted history.
+/// Runs `compact` outside a batch. Afterwards it warns about each rollout whose last good
+/// configuration was in the deleted history.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &CompactArgs,

@@ -33,7 +33,8 @@ pub(crate) struct DiffArgs {
 }
 
 impl DiffArgs {
-    /// Returns FROM and TO as revisions, or `None` if either is a time.
+    /// Returns the arguments FROM and TO of `diff` as revisions, or `None` if either was given as a
+    /// time. The inner `None` means that TO was omitted.
     fn revisions(&self) -> Option<(u64, Option<u64>)> {
         match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
             (Moment::Revision(from), None) => Some((from, None)),
@@ -72,8 +73,8 @@ pub(crate) fn diff_any(
     Ok(exit)
 }
 
-/// Compares two moments of which at least one is a time. A node can compare only revisions, so both
-/// states are read and compared here.
+/// Runs `diff` if FROM or TO is a time. The node's `diff` operation accepts only revisions, so this
+/// reads the keys as of both points, and compares them in the client.
 fn diff_times(
     client: &mut CliNodeClient,
     diff: &DiffArgs,

@@ -49,7 +49,8 @@ pub(crate) fn edit(
     if mode != Mode::Raft {
         return Err(prefix_update::needs_raft(key.as_str(), mode));
     }
-    // Use a new connection for the write: the old one might be closed while the editor runs.
+    // Prepare a new connection for writing the edited value. The connection used for the read might
+    // be closed while the editor runs.
     client = client.another();
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     let (mut folder, path) = write_temporary_file(&key, &old)

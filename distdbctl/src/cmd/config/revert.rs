@@ -53,7 +53,8 @@ pub(crate) fn revert(
     args: &RevertArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // clap fills operands from the left, so with `--prefix` the revision arrives in `key`.
+    // `revert` takes a key or a prefix, and then a revision. With `--prefix`, clap puts the
+    // revision into the first operand, `key`. So collect whichever arguments are present, in order.
     let words = Vec::from_iter([&args.prefix, &args.key, &args.revision].into_iter().flatten());
     let (name, at) = match (words.as_slice(), args.when.moment()) {
         (&[name], Some(at)) => (name, at),
@@ -85,8 +86,8 @@ pub(crate) fn revert(
     }
 }
 
-/// Returns a hint that names the revision to undo the last change of the key, for a `revert` that
-/// lacks its revision. The timeout is short, because a usage error must not wait for a node.
+/// For a `revert KEY` without a revision, returns a hint with the command that undoes the key's
+/// last change. The lookup has a short timeout, so that a slow node doesn't delay the usage error.
 fn missing_revision_hint(globals: &GlobalFlags, name: &OsStr) -> Option<String> {
     let timeout = globals.timeout.min(ADVICE_TIME_MAX);
     let mut client =
@@ -114,8 +115,8 @@ fn revert_prefix(
     }
     let mut then = PrefixSnapshot::read(client, prefix, Some(at))?;
     let mut now = PrefixSnapshot::read(client, prefix, None)?;
-    // Include binary keys: `delete --prefix` deletes them too, and `revert` must be able to undo
-    // that.
+    // The two reads above omit binary keys. Add them if there are any: `delete --prefix` deletes
+    // binary keys too, and `revert` must be able to undo it.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
         now.add_binary(client)?;
@@ -134,7 +135,8 @@ fn revert_prefix(
         let now = now.settings.get(&key);
         let setting = restored(client, &then, now, &mut usable)?;
         if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
-            // Don't make the key permanent: it may be the registration of a service that is gone.
+            // The deleted key had a lease that can't be used now. Restored without one, the key
+            // would never expire, and might advertise a service that is gone. So skip it.
             warnings.push(format!(
                 "{key} is not restored, because its lease has ended, or is another user's"
             ));
@@ -188,8 +190,9 @@ fn revert_key(
         return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
     }
     let once = args.once.once.as_ref();
-    // With `--once`, every retry must be the same request, so it can't contain the revision that
-    // this attempt has read.
+    // Make the write conditional on the revision just read, so that it overwrites no concurrent
+    // change. With `--once`, omit the condition: a rerun must send an identical request, but could
+    // read a different revision.
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let written = if let Some(ValueWithLease { value, lease }) = wanted {
@@ -203,8 +206,8 @@ fn revert_key(
     output.answer(&items::written(written).with_warning(warning))
 }
 
-/// Reads `key` at `at`. A compacted revision is accepted if it wrote the oldest value that
-/// `history` still shows.
+/// Reads `key` as of `at`, for `revert`. If `at` is a compacted revision, this still succeeds if
+/// that revision wrote the key's oldest retained value, because `history` lists that revision.
 fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
@@ -215,9 +218,12 @@ fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<
     }
 }
 
-/// Returns the old value with the lease to restore it on. A key that had a lease keeps its current
-/// lease, or else gets the old one if that is still usable. `usable` caches that check, because
-/// many keys may share a lease, and each reply lists all its keys.
+/// Returns the value and the lease that `revert` writes for a key. If the old version `then` had a
+/// lease, the key keeps its current lease; without a current one, it gets the old lease if that is
+/// still usable.
+///
+/// `usable` caches which leases are usable. Many keys may share a lease, and each check fetches the
+/// list of all its keys.
 fn restored(
     client: &mut CliNodeClient,
     then: &ValueWithLease,

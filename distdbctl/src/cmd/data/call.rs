@@ -23,7 +23,8 @@ pub(crate) struct CallArgs {
     pub(crate) json: Option<String>,
 }
 
-/// The fields of a reply that `call` needs.
+/// The fields of a reply from which the `call` command learns whether the request failed, or a
+/// watch has ended.
 #[derive(Deserialize)]
 struct ReplyStatusFields {
     ok: Option<bool>,
@@ -53,8 +54,8 @@ pub(crate) fn call(
         let status: ReplyStatusFields =
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = status.error {
-            // The reply with the error is already on stdout, so stderr gets only the warning, if
-            // any.
+            // The JSON reply on stdout already shows the error. Print to stderr only if the error
+            // comes with an additional warning.
             let error = CliError::from(failure);
             if let Some(warning) = error.warning() {
                 output.note(&format!("{error}; {warning}"));
@@ -65,8 +66,9 @@ pub(crate) fn call(
             return Ok(CliExitCode::DONE);
         }
         let connection = client.connect(Awaits::Nobody, deadline)?;
-        // After a watch without an id, the node reads nothing more from the connection, so it would
-        // not answer a liveness probe.
+        // Check that the node is alive, with extra requests, only if the watch request has an id.
+        // After a watch without an id, the node stops reading the connection, and would never
+        // answer.
         connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
         reply = loop {
             if let Some(line) = client.receive_ready()? {
@@ -77,8 +79,8 @@ pub(crate) fn call(
     }
 }
 
-/// Parses a request line, and also returns whether the request may change data. A line that can't
-/// be parsed is assumed to do so.
+/// Parses a JSON request line. Returns the request, if it is valid, and whether it may change data.
+/// An invalid line is assumed to change data.
 pub(crate) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
     let request = requests::Call::parse(line).ok().map(|call| call.request);
     let may_change = request.as_ref().is_none_or(requests::Request::may_change);

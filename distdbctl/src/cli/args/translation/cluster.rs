@@ -27,8 +27,8 @@ pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
             "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
         );
     }
-    // A suggested line appears in the error message, so hide a transaction that may contain
-    // secrets.
+    // If the translated command is suggested rather than run, an error message prints it. So
+    // replace a transaction text that may contain secrets with a placeholder.
     if line.reason().is_some()
         && let [text] = line.operands.as_mut_slice()
         && looks_secret(text)
@@ -169,8 +169,8 @@ pub(super) fn measure(line: &mut RewritableCommandLine) -> CliTranslationResult 
 pub(super) fn add_member(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().cloned().ok_or(CliTranslationError::Unknown)?;
     line.operands.clear();
-    // distdb needs neither flag: every new node is a learner until it has caught up, and announces
-    // its own address.
+    // Drop these two flags of etcdctl's `member add`. In distdb, a new node announces its own
+    // address, and is always a learner until it has caught up.
     line.discard(&["--peer-urls", "--learner"]);
     line.add("--name", Some(&name));
     line.suggest("a new node joins by itself, with distdbd --join and the token of an invitation");
@@ -193,8 +193,10 @@ pub(super) fn save(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// Translates two forms of `backup`. One is `backup VERB FILE`: distdbctl has no verb for saving.
-/// The other is that of etcdctl version 2, which copies a directory.
+/// Translates two forms of `backup` that distdbctl does not have:
+///
+/// - `backup --backup-dir DIR`, from version 2 of etcdctl;
+/// - `backup VERB FILE` with a verb such as `save`, where distdbctl takes just `backup FILE`.
 pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if let Some(directory) = line.take_value(&["--backup-dir"]) {
         line.discard(&["--data-dir", "--wal-dir", "--backup-wal-dir", "--with-v3"]);
@@ -222,8 +224,8 @@ pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // Accept any operands here: the usual error for wrong arguments would recommend `backup`, which
-    // overwrites the file.
+    // Don't fail on a wrong number of operands. The generic error for that would point to
+    // `distdbctl backup`, which overwrites the file that the user wants to restore.
     let file = if let [file] = line.operands.as_slice() { file.clone() } else { "FILE".into() };
     let node =
         line.take_value(&["--name", "--node"]).map_or("NAME".to_owned(), |name| quoted(&name));
@@ -260,7 +262,7 @@ pub(super) fn user(line: &mut RewritableCommandLine) -> CliTranslationResult {
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["delete" | "remove", name] => set_command(line, "access remove", &[name]),
         ["add", name] => {
-            // A password may follow the name.
+            // etcdctl accepts `NAME:PASSWORD`. Keep the password out of the error message.
             return refuse_with_example(line, users, name.split(':').next().unwrap_or_default());
         }
         ["grant-role" | "revoke-role", name, role] => {

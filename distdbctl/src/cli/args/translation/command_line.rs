@@ -9,22 +9,26 @@ use std::os::unix::ffi::OsStrExt;
 use crate::cli::args::redaction::looks_secret;
 use crate::term::quoting::quoted;
 
-/// Tells the scanner how to split the line of another tool into command, flags and program.
+/// Describes one command of another tool, such as etcdctl, so that its command line can be split
+/// into flags, operands and the program to run.
 #[derive(Debug)]
 pub(super) struct CliFlagSyntax<'a> {
     /// The other tool's command as the user typed it, such as `kv get`.
     pub(super) theirs: &'a str,
-    /// The closest distdbctl command, whose flags may also occur in the line.
+    /// The distdbctl command that corresponds to the other tool's command. Its flags are recognized
+    /// too, because users may mix the flags of both tools.
     pub(super) ours: &'a str,
-    /// Given the number of operands so far and the next word, returns whether that word begins the
-    /// program to run, although no `--` precedes it.
+    /// For commands that run a program, such as `lock NAME PROGRAM`: finds the start of the program
+    /// if the user omitted `--`. Given the number of operands so far and the next word, it returns
+    /// whether that word is the program's name.
     pub(super) begins_program: fn(usize, &OsStr) -> bool,
 }
 
-/// A command line that translation rules and usage warnings can edit.
+/// A command line, split into flags and operands so that it can be edited. It is used to translate
+/// other tools' commands, and to suggest corrected commands in warnings.
 ///
-/// Invariant: each flag and operand that no method has removed is written out again, so the parser
-/// still refuses what was not translated.
+/// Invariant: a flag or operand stays in the line until it is explicitly removed. So an
+/// untranslated flag reaches distdbctl's parser and is refused, rather than silently ignored.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RewritableCommandLine {
     /// The command's name, with spaces between its words, such as `queue push`.
@@ -34,7 +38,8 @@ pub(crate) struct RewritableCommandLine {
     pub(super) program: Vec<OsString>,
     /// Whether the user omitted the `--` before `program`.
     pub(super) lacks_dashes: bool,
-    /// Shell syntax to print after the words of a suggestion, such as a pipe.
+    /// Shell syntax, such as `| base64`, to append when this command line is printed as a
+    /// suggestion.
     tail: String,
     flags: Vec<ParsedFlag>,
     /// Whether the user wrote operands after `--`.
@@ -42,7 +47,8 @@ pub(crate) struct RewritableCommandLine {
     /// Whether the typed command has a different name in distdbctl.
     is_renamed: bool,
     is_changed: bool,
-    /// Why the line is only suggested instead of run; empty if it may be run.
+    /// The reasons to show this command line to the user as a suggestion, instead of running it.
+    /// Empty if it may be run.
     reasons: Vec<String>,
 }
 
@@ -51,8 +57,8 @@ struct ParsedFlag {
     /// The flag's name, including its dashes.
     name: String,
     value: Option<OsString>,
-    /// Whether the value must be written as `NAME=VALUE`, because on its own it would be an
-    /// operand.
+    /// Whether the flag must be written as the single word `NAME=VALUE`. This is the case if the
+    /// flag is not known to take a value, so that a separate word would be parsed as an operand.
     is_joined: bool,
 }
 
@@ -106,14 +112,16 @@ impl RewritableCommandLine {
         self
     }
 
-    /// Changes the line to `command`, dropping the operands and all but the global flags.
+    /// Replaces this command line with the bare command `command`. Of the arguments, only the
+    /// global flags are kept.
     pub(super) fn become_another(&mut self, command: &str) {
         let reasons = std::mem::take(&mut self.reasons);
         let is_renamed = self.is_renamed;
         *self = Self { reasons, is_renamed, is_changed: true, ..self.another(command) };
     }
 
-    /// Whether the line uses another tool's command name or flags.
+    /// Whether the user typed another tool's command name or flags, so that translation has changed
+    /// this command line.
     pub(super) fn is_foreign(&self) -> bool {
         self.is_renamed || self.is_changed
     }
@@ -126,7 +134,8 @@ impl RewritableCommandLine {
         self.is_renamed
     }
 
-    /// Marks the line as translated, so that it is run even though no flag has changed.
+    /// Marks the command line as translated although none of its flags has changed, so that
+    /// distdbctl runs it instead of reporting the original usage error.
     pub(super) fn mark_translated(&mut self) {
         self.is_changed = true;
     }
@@ -141,7 +150,8 @@ impl RewritableCommandLine {
         (!self.reasons.is_empty()).then(|| self.reasons.join("; "))
     }
 
-    /// Adds shell syntax at the end of a suggestion.
+    /// Adds shell syntax, such as `| base64`, to print after this command line when it is suggested
+    /// to the user.
     pub(super) fn append(&mut self, syntax: &str) {
         self.tail = format!("{} {syntax}", self.tail);
     }
@@ -199,7 +209,8 @@ impl RewritableCommandLine {
         }
     }
 
-    /// Renames a flag that takes a value.
+    /// Replaces another tool's flag, which has one of the names `theirs`, with distdbctl's flag
+    /// `ours`. The flag's value is kept.
     pub(super) fn rename_with_value(&mut self, theirs: &[&str], ours: &str) {
         if let Some(value) = self.take_value(theirs) {
             self.add(ours, Some(&value));
@@ -236,8 +247,8 @@ impl RewritableCommandLine {
         words
     }
 
-    /// Returns the operands and flag values that look like secrets, which a message must not
-    /// repeat.
+    /// Returns the operands and flag values that look like secrets. They are hidden when this
+    /// command line is printed in a message.
     fn secrets(&self) -> impl Iterator<Item = &OsString> {
         let keys = if VALUE_COMMANDS.contains(&&*self.command) { 1 } else { self.operands.len() };
         let flags = self.flags.iter().filter(|flag| VALUE_FLAGS.contains(&&*flag.name));
@@ -246,8 +257,8 @@ impl RewritableCommandLine {
     }
 }
 
-/// Replaces a secret in a suggested command. If the user pastes the command unchanged, the shell
-/// refuses to run it.
+/// The text that is printed in place of a secret when a message suggests a command. `${VALUE:?}`
+/// fails if `VALUE` is unset, so a shell refuses to run the command if it is pasted unchanged.
 const PLACEHOLDER: &str = r#""${VALUE:?}""#;
 
 /// The commands whose operands, except for the first, are values that may be secrets.
@@ -261,7 +272,8 @@ impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
         for word in &self.words() {
-            // In `--flag=VALUE`, the secret is only the end of the word.
+            // Look for a secret at the end of the word, so that it is also hidden in
+            // `--flag=SECRET`.
             let mut secrets = self.secrets();
             match secrets.find_map(|secret| word.as_bytes().strip_suffix(secret.as_bytes())) {
                 Some([]) => write!(f, " {PLACEHOLDER}")?,

@@ -37,7 +37,8 @@ const DISCOVERY: &[&str] =
     &["-d", "-D", "--discovery-srv", "--discovery-srv-name", "--insecure-discovery", "-datacenter"];
 
 pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // If a timeout flag lacks its value, the scanner may have taken the next flag for the value.
+    // Detect a timeout flag without a value, as in `--dial-timeout --prefix`. The next flag has
+    // been read as its value, and would be silently dropped with it below.
     let lacks_value = |name: &&str| {
         line.has(&[name])
             && line
@@ -55,7 +56,8 @@ pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResul
     if line.discard(CREDENTIALS) {
         line.suggest("distdb identifies clients by their Unix user, and takes no credentials");
     }
-    // In `top`, `-d` is distdbctl's own flag rather than etcdctl's discovery flag.
+    // Refuse the flags with which etcdctl or Consul discover a cluster. `top` is exempt, because it
+    // has a `-d` flag of its own.
     if line.command != "top" && line.has(DISCOVERY) {
         return no_equivalent(
             "distdbctl does not discover clusters; it talks to the node on this machine",
@@ -76,8 +78,8 @@ pub(super) fn is_connection_flag(name: &str) -> bool {
     name.starts_with("--") && lists.iter().any(|names| names.contains(&name))
 }
 
-/// Turns a line with endpoints into a suggestion. Silently ignoring them could make the command
-/// change a different cluster than the user meant.
+/// Removes etcdctl's `--endpoints` and its synonyms, and marks the command to be suggested rather
+/// than run. Running it without the endpoints could change a different cluster than the user meant.
 fn translate_endpoints(line: &mut RewritableCommandLine) {
     let Some(endpoints) = line.take_value(ENDPOINTS) else { return };
     let endpoints = endpoints.to_string_lossy();

@@ -34,7 +34,8 @@ pub(super) fn get(line: &mut RewritableCommandLine) -> CliTranslationResult {
             set_range(line, start, Some(end));
         }
         ([key], false, false) if line.has(&["--keys-only", "--count-only"]) => {
-            // No key has a character that sorts before the space, so this range holds only `key`.
+            // `get` has no `--keys-only` or `--count-only`, so list the range from `key` to `key`
+            // plus a space. It holds only `key`: no character in a key sorts before the space.
             set_range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
         }
         ([_], false, false) => {
@@ -91,8 +92,9 @@ pub(super) fn discard_zero(line: &mut RewritableCommandLine, name: &str) {
     }
 }
 
-/// Translates Consul's `-keys`, and returns whether it was given. Consul lists only one level
-/// unless `-separator` is empty, and `list` can't do that, so such a line is only suggested.
+/// Translates Consul's `-keys` into `--keys`, and returns whether it was given. Unless `-separator`
+/// is empty, Consul lists only one level of the key hierarchy. distdbctl's `list` can't do that, so
+/// the translation is then suggested rather than run.
 fn take_consul_keys_flag(line: &mut RewritableCommandLine) -> bool {
     let has_keys = line.take_switch(&["-keys"]);
     if has_keys {
@@ -185,8 +187,8 @@ pub(super) fn put(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// Removes `-f FILE`, and returns the file. The scanner took the file for an operand, because `-f`
-/// takes no value in other commands.
+/// Removes `-f FILE` from the command line, and returns FILE. FILE has been parsed as the second
+/// operand, because `-f` takes no value in other commands.
 fn file_operand(line: &mut RewritableCommandLine) -> Option<OsString> {
     (line.operands.len() == 2 && line.take_switch(&["-f"])).then(|| line.operands.remove(1))
 }
@@ -281,8 +283,8 @@ pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let is_prefix = line.take_prefix_flag() | is_directory;
     let is_open = line.take_switch(&["--from-key"]);
     let value = line.take_value(&["--with-value"]);
-    // Check the remaining flags now: some suggestions repeat them in a second command, which is not
-    // checked later.
+    // Validate the remaining flags now, on a copy of the line. The code below may suggest several
+    // commands that repeat these flags, and only the first command is validated later.
     let mut one = line.clone();
     one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {
@@ -318,8 +320,8 @@ fn delete_prefix(line: &mut RewritableCommandLine, prefix: &OsStr) {
     line.add("--prefix", Some(prefix));
 }
 
-/// Suggests one `delete` for each key. Two keys may be meant as an etcdctl range, but the suggested
-/// command deletes only the keys that were named.
+/// Turns `delete A B ...` into the suggestion `delete A; delete B; ...`. etcdctl reads two keys as
+/// a range, but the suggested commands delete only the named keys.
 fn delete_each(line: &mut RewritableCommandLine, first: &OsStr, others: &[OsString]) {
     line.operands.clear();
     let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));

@@ -9,8 +9,9 @@ use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, n
 
 const BEHIND_DASHES: &str = "put the command to run after --, and the flags of distdbctl before it";
 
-/// Returns the rule that finds the first word of the program that `command` runs, in a line without
-/// `--`. The rule gets the number of operands so far, and the next word.
+/// Returns a predicate that finds where the program begins in a line such as `lock NAME PROGRAM`,
+/// which lacks `--`. Given the number of operands so far and the next word, the predicate returns
+/// whether that word is the program's name.
 pub(super) fn program_start_rule(command: &str) -> fn(usize, &OsStr) -> bool {
     match command {
         "lock" | "exec" | "exec-watch" | "once" | "queue take" => |operands, _| operands == 1,
@@ -31,8 +32,8 @@ fn is_program(word: &OsStr) -> bool {
 pub(super) fn suggest_dashes(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.lacks_dashes {
         line.suggest(BEHIND_DASHES);
-        // Other flags after the program may belong to it, but `once` requires `--per`, so move that
-        // flag before the `--`.
+        // `once` requires `--per PERIOD`. If the user wrote it after the program, move it before
+        // the `--`. Other flags stay after the program, because they may be the program's own.
         let at = line.program.windows(2).position(|pair| pair[0] == "--per");
         if let Some(at) = at.filter(|_| line.command == "once") {
             let period = line.program.drain(at..at + 2).next_back();
@@ -42,8 +43,8 @@ pub(super) fn suggest_dashes(line: &mut RewritableCommandLine) -> CliTranslation
     Ok(())
 }
 
-/// Translates `exec --prefix PREFIX`. The scanner has read PREFIX as the first operand, which means
-/// the same.
+/// Translates `exec --prefix PREFIX` into `exec PREFIX`. PREFIX has already been parsed as the
+/// first operand, so only the flag needs to be removed.
 pub(super) fn exec(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.take_prefix_flag();
     suggest_dashes(line)
@@ -126,8 +127,9 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
         line.program.splice(..0, ["sh".into(), "-c".into()]);
         line.suggest("lock runs its command without a shell");
     }
-    // A distdbctl flag after the program could be meant for either of them, so the line is only
-    // suggested. A flag that can't be combined with a program must be the program's own.
+    // If a flag of `lock` follows the program's name, it could be meant for distdbctl or for the
+    // program. Suggest the line with `--` then, instead of running it. The flags listed here are
+    // not ambiguous: `lock` doesn't accept them together with a program.
     let excludes_program = |word: &OsStr| {
         let flags = ["-c", "--command", "--lease"];
         flags.iter().any(|flag| word.as_encoded_bytes().starts_with(flag.as_bytes()))
@@ -144,8 +146,8 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 fn consul_lock(line: &mut RewritableCommandLine) {
-    // Consul's `-n N` sets the number of holders. distdbctl's `-n` is that of flock(1), and takes
-    // no number, so the scanner has read N as an operand.
+    // In `consul lock -n N`, N is the number of lock holders. But distdbctl's own `-n` takes no
+    // value, as in flock(1), so N has been parsed as an operand. Detect that case.
     let is_number = |word: &OsString| word.to_str().is_some_and(|text| text.parse::<u32>().is_ok());
     let is_counted =
         line.lacks_dashes && line.program.len() > 1 && line.operands.first().is_some_and(is_number);

@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::quoting::quoted;
 
-/// The timeout of each look-up. It is short, so that a member that is down doesn't delay the
-/// command.
+/// The timeout of each request that finds out which users a new access rule would lock out. It is
+/// short, so that a member that is down doesn't delay `access allow` for long.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum number of members that are queried concurrently.
@@ -31,7 +31,7 @@ const DNS_SERVER: &str = "distdb-dns";
 #[derive(Deserialize)]
 struct ConnectedUser {
     user: String,
-    /// All names by which an access rule can refer to this user.
+    /// All names by which the `who` of an access rule can match this Unix user.
     names: Vec<String>,
     programs: Vec<String>,
 }
@@ -41,9 +41,10 @@ impl ConnectedUser {
         self.user == DNS_SERVER || self.programs.iter().all(|program| program == DNS_SERVER)
     }
 
-    /// Whether the rule grants this user enough to keep working. Only the needs of the DNS server
-    /// are known. For other programs, any rule that names the user rather than a group is taken as
-    /// deliberate.
+    /// Whether this user's programs keep working under the given access rule. The rule must match
+    /// the user, and then `admin` always suffices. Otherwise, the DNS server needs read access to
+    /// `services/`. The needs of other programs are unknown, so a rule that names the user, rather
+    /// than a group, is assumed to grant enough.
     fn keeps_access_with(&self, Allow { who, rights, prefix, .. }: &Allow) -> bool {
         let is_enough = if self.serves_dns() {
             rights.contains(&Right::Read) && "services/".starts_with(prefix)
@@ -54,8 +55,8 @@ impl ConnectedUser {
     }
 }
 
-/// Returns a warning for each connected user that `rule` locks out, if it is the first rule for
-/// local users.
+/// Returns a warning for each connected user who would lose access if `rule` were added. This is
+/// checked only if `rule` is the cluster's first access rule for Unix users, as opposed to roles.
 pub(super) fn warnings(client: &mut CliNodeClient, rule: &Allow) -> Vec<String> {
     let is_local = |who: &str| !who.starts_with(ROLE);
     let has_no_rule = |listed: AccessRules| !listed.rules.iter().any(|rule| is_local(&rule.who));
@@ -109,7 +110,8 @@ fn connected_users(client: &mut CliNodeClient) -> Vec<(String, ConnectedUser)> {
 }
 
 fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: Request) -> Option<R> {
-    // With `--host`, the request includes the SSH login, so the short timeout does not apply.
+    // With `--host`, the request's time includes an SSH login, which can be slow. So use the
+    // command's full timeout rather than `LOOK_UP_TIME_MAX`.
     let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
     let deadline = Deadline::after(client.timeout().min(limit));
     decode::result(&client.call_once(&Call::new(request), deadline).ok()?).ok()

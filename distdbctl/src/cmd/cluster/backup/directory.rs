@@ -12,7 +12,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use crate::term::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 use crate::term::error::CliError;
 
-/// A backup directory, locked so that no other `backup --follow` writes to it.
+/// The directory that `backup --follow` writes to. It is locked, so that no second process writes
+/// to it.
 #[derive(Debug)]
 pub(super) struct BackupDirectory {
     path: PathBuf,
@@ -20,7 +21,7 @@ pub(super) struct BackupDirectory {
     written: Option<OpenBackupFile>,
 }
 
-/// The backup file that is currently being appended to.
+/// The file in the backup directory that `backup --follow` is currently appending to.
 #[derive(Debug)]
 struct OpenBackupFile {
     file: File,

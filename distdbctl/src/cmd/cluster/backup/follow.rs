@@ -32,18 +32,18 @@ use crate::term::output::CliOutputStreams;
 /// the last pause.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How often the cluster is notified that the directory is up to date.
+/// How often `backup --follow` tells the cluster that the backup is up to date.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The request timeout doubles after each failure of a slow node, up to this multiple of
-/// `--timeout`.
+/// The upper limit for the request timeout of `backup --follow`, as a multiple of `--timeout`. The
+/// timeout doubles each time a request to a slow node fails.
 const TIMEOUT_FACTOR_MAX: u32 = 64;
 
-/// The extra time to wait for an answer if there is no other node to switch to. A node may need it
-/// to encode a large delete.
+/// How long `backup --follow` keeps waiting after a request's timeout, if there is no other node to
+/// switch to. A node may need this long to encode the changes of a large delete.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// The node that the backup is fetched from.
+/// The connection to the node from which `backup --follow` fetches the data.
 struct FollowedNode {
     client: CliNodeClient,
     pieces: PieceRequester,
@@ -72,8 +72,9 @@ pub(super) fn follow(
         let begun = Instant::now();
         follower.set_clock(unix_ms());
         let stepped = follower.step(Time(begun - origin), &mut |request| node.call(spec, request));
-        // If the node stalled, it read its clock much later than we read ours. So don't report a
-        // clock difference that the duration of the request explains.
+        // The follower warns if the node's clock differs from ours. But a slow node reads its clock
+        // later than we did, which looks like a difference. So drop the warning if the difference
+        // is no larger than the duration of the request.
         let took = begun.elapsed();
         let is_explained_by_delay = |notice: &Notice| {
             let Notice::Clocks(ms) = notice else { return false };
@@ -105,8 +106,9 @@ pub(super) fn follow(
                     output.note(&format!("{error}; trying again"));
                 }
                 node.on_error(&error);
-                // Report the backup again after the next success: a node in broadcast mode forgets
-                // the last backup when it restarts.
+                // After the next success, tell the cluster at once that the backup is up to date.
+                // The node may have restarted, and in broadcast mode it then forgets the last
+                // backup.
                 reported = None;
             }
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
@@ -126,8 +128,8 @@ impl FollowedNode {
         let timeout = client.timeout().saturating_mul(*timeout_factor);
         let grace = if client.policy().has_others { client.timeout() } else { GRACE };
         let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
-        // A read that timed out also fails with `behind`. Only if the read was served as
-        // linearizable does the error prove that the cluster is behind the backup.
+        // `Behind` can mean that the cluster's data is older than the backup, or just that the read
+        // timed out. Only a read that was served as linearizable proves the former.
         let is_certain = header.served == Some(Served::Linearizable);
         match outcome {
             Err(failure) if failure.code == ErrorCode::Compacted => Ok(Answer::Compacted),
@@ -140,8 +142,9 @@ impl FollowedNode {
         }
     }
 
-    /// Handles a failed request. If the node is merely slow, and is catching up or is the only one,
-    /// this doubles the timeout. Otherwise it reconnects, to another node if there is one.
+    /// Decides how to continue after a failed request. The node is kept, with twice the timeout, if
+    /// it is merely slow and either is catching up or is the only node. In all other cases the
+    /// client reconnects, to another node if there is one.
     fn on_error(&mut self, error: &CliError) {
         use ErrorCode::{Behind, NoLeader, NoQuorum, NotReady};
         let is_slow =

@@ -67,17 +67,18 @@ use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
 
-/// The maximum number of attempts. A failover, a change of modes or a compaction can abort one.
+/// How many times the backup of a version 0.1 daemon is attempted. A failover, a change of a
+/// prefix's mode or a compaction can abort an attempt.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The pause between two attempts: about half the time of a leader election.
+/// The pause before an aborted backup is attempted again: about half the time of a leader election.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The lease id is read only for this many of a key's latest versions. Each such read is slow,
-/// because the daemon walks back through all later versions.
+/// For how many of a key's latest versions the backup includes the lease id. Each id needs an extra
+/// read, which is slow because the daemon walks back through all later versions.
 const VERSIONS_READ_MAX: usize = 500;
 
-/// The maximum number of keys that a note lists by name.
+/// The most keys that are named in one warning about data that the backup omits.
 const KEYS_PER_NOTE_MAX: usize = 10;
 
 /// A backup of a daemon of data format 2, with a note to the user for each thing that it omits.
@@ -87,8 +88,10 @@ pub(super) struct MigratedBackup {
     pub(super) notes: Vec<String>,
 }
 
-/// Builds a backup from everything that the daemon's reads expose. `locks` are the names given with
-/// `--lock`, which are copied in addition to the locks found in the daemon's files.
+/// Backs up a daemon of version 0.1, which has no `backup` operation, through ordinary reads.
+///
+/// Such a daemon can't list its locks. Their names are taken from `locks` (the values of `--lock`),
+/// and from a search of the daemon's files.
 pub(super) fn migrate(
     client: &CliNodeClient,
     spec: &Backup,
@@ -122,20 +125,22 @@ pub(super) fn migrate(
     }
 }
 
-/// The state of one attempt to copy the data of a daemon of data format 2.
+/// One attempt to back up a daemon of version 0.1 (data format 2), with the data copied so far.
 struct LegacyBackupAttempt {
     daemon: LegacyBackupConnection,
-    /// `Some(Stale)` if this node's possibly outdated copy is acceptable; `None` for linearizable
-    /// reads.
+    /// The consistency of the backup's reads: `None` for linearizable, or `Some(Stale)` if the user
+    /// accepts this node's possibly outdated data.
     read: Option<Read>,
-    /// `false` if the leases can't be listed, because the node has no majority.
+    /// Whether the backup includes leases. `false` if the node can't reach the majority that it
+    /// needs to list them.
     has_leases: bool,
-    /// The node's status at the start of the attempt.
+    /// The node's status when this backup attempt began.
     status: Status,
     modes: ModeTable,
-    /// The latest version of each key in raft mode.
+    /// The keys in raft mode that were copied so far, each with its latest version.
     keys: BTreeMap<Key, Entry>,
-    /// The other contents of the backup: modes, leases, locks, history, and keys in other modes.
+    /// Everything in the backup except the current keys in raft mode: the mode of each prefix,
+    /// leases, locks, history, and the keys in causal or broadcast mode.
     items: Vec<Item>,
     notes: Vec<String>,
 }
@@ -143,8 +148,8 @@ struct LegacyBackupAttempt {
 impl LegacyBackupAttempt {
     fn begin(client: &CliNodeClient, read: Option<Read>) -> Result<Self, CliError> {
         let mut daemon = LegacyBackupConnection::open(client)?;
-        // Read first: a node that has just started or joined must catch up before its status is
-        // current.
+        // The result of this read is not needed. The read waits until a node that has just started
+        // or joined has caught up, so that the status fetched next is current.
         daemon.call::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.call(Request::Status)?;
         let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
@@ -203,14 +208,16 @@ impl LegacyBackupAttempt {
         self.modes.rows().iter().any(|(_, rule)| rule.mode() == mode)
     }
 
-    /// Warns about writes that the backup may miss. In causal and broadcast mode, an acknowledged
-    /// write may exist only on another member, or still wait to be applied.
+    /// Warns that the backup may miss writes in causal or broadcast mode. In these modes, an
+    /// acknowledged write may exist only on another member, or may not be applied here yet.
     fn note_unreplicated_writes(&mut self) {
         let has_broadcast = self.has_mode(Mode::Broadcast);
         if !has_broadcast && !self.has_mode(Mode::Causal) {
             return;
         }
-        // On a leader, `lag` means the opposite: how far the peer is behind this node.
+        // Find the peers that may have writes which this node lacks. In broadcast mode, `lag` says
+        // how far a peer is ahead. But on a Raft leader it says how far the peer is behind, so it
+        // is ignored there.
         let shows_lag = has_broadcast && self.status.role != "leader";
         let members = self.status.peers.iter().filter_map(|peer| match peer.state {
             PeerState::Up if shows_lag && peer.lag > 0 => Some(format!("{} (ahead)", peer.name)),
@@ -235,8 +242,8 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Returns the logical clocks of causal and broadcast mode. They advance with each write, so
-    /// comparing them shows whether anything was written in between.
+    /// Returns the node's logical clocks for causal mode and for broadcast mode. They advance with
+    /// each write, so comparing two results shows whether keys were written during the backup.
     fn clocks(&mut self) -> Result<(Option<String>, u64), CliError> {
         let status: Status = self.daemon.call(Request::Status)?;
         let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
@@ -285,8 +292,9 @@ impl LegacyBackupAttempt {
         Ok(())
     }
 
-    /// Copies the leases and locks. Returns the revision of the backup, which is that of the lease
-    /// listing, or the node's own revision if it has no majority.
+    /// Adds the leases and locks to the backup. Returns the revision at which the leases were
+    /// listed, which becomes the backup's revision. If the node has no majority, it skips both and
+    /// returns the node's current revision.
     fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
         if self.read.is_some() && !self.has_majority()? {
             return self.skip_leases_and_locks();
@@ -320,8 +328,8 @@ impl LegacyBackupAttempt {
                  {advice}, or name them with --lock NAME"
             ));
         }
-        // The daemon does not show which leases belong to `--ttl` keys, so warn if any lease has
-        // keys.
+        // A lease that `put --ttl` created is revoked when its key is deleted, but not after a
+        // restore. The daemon doesn't show which leases those are, so warn if any lease has keys.
         if leases.leases.iter().any(|listed| listed.keys_count > 0) {
             self.note(
                 "not kept: the automatic revocation of the lease of a --ttl key, if any, when the \
@@ -336,7 +344,8 @@ impl LegacyBackupAttempt {
         Ok(revision)
     }
 
-    /// Whether the node reaches a majority, which it needs to list leases even for a stale backup.
+    /// Whether the node can reach a majority of the voters. It needs one to list leases, even if
+    /// the backup otherwise uses stale reads.
     fn has_majority(&self) -> Result<bool, CliError> {
         use ErrorCode::{LeaderLost, NoLeader, NoQuorum, Timeout};
         if self.status.leader.is_none() {
@@ -359,8 +368,8 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Warns about what a node without a majority can't provide, such as leases and locks. Returns
-    /// the node's revision.
+    /// For a node without a majority: warns that the backup lacks leases and locks, and may lack
+    /// the latest writes. Returns the node's current revision.
     fn skip_leases_and_locks(&mut self) -> Result<u64, CliError> {
         let Status { revision, raft, .. } = self.daemon.call(Request::Status)?;
         self.note(format!(
@@ -377,8 +386,8 @@ impl LegacyBackupAttempt {
         Ok(revision)
     }
 
-    /// Copies the first holder of each lock. Returns the number of holders and waiters of each held
-    /// lock.
+    /// Adds the first holder of each lock in `names` to the backup; the daemon doesn't show the
+    /// others. Returns, for each held lock, the total number of its holders and waiters.
     fn copy_locks(
         &mut self,
         names: LockClaimsByName,
@@ -401,8 +410,8 @@ impl LegacyBackupAttempt {
             if is_kept {
                 let sharing = sharings.get(&lease).copied().flatten();
                 unsure.extend(sharing.is_none().then(|| name.clone()));
-                // If the sharing is unknown, exclusive is the safe choice: nobody gets the lock too
-                // early.
+                // If it is unknown whether the lock is shared, back it up as exclusive. Then no
+                // second client can get it while this holder has it.
                 let sharing = sharing.unwrap_or(Sharing::Exclusive);
                 let value = bytes::join(value, value_b64)?.unwrap_or_default();
                 let claim = Claim { lease, sharing, value };
@@ -414,8 +423,9 @@ impl LegacyBackupAttempt {
         Ok(held)
     }
 
-    /// Detaches all keys from their leases, for when the leases can't be listed. The keys then
-    /// never expire, which is safer than guessing a TTL that could delete them too early.
+    /// Removes the lease ids from the copied keys, for a backup whose leases couldn't be listed.
+    /// After a restore these keys never expire, which is safer than a guessed TTL that could delete
+    /// them too early.
     fn detach_leases(&mut self) {
         let leased = self
             .keys
@@ -425,9 +435,11 @@ impl LegacyBackupAttempt {
         self.note_keys("kept without their leases, so they never expire:", &leased);
     }
 
-    /// Warns that the tokens of released locks are lost, unless no lock was ever released. Claiming
-    /// a lock uses up a revision without changing a key. So no lock was released if key changes and
-    /// current claims account for all revisions.
+    /// Warns that the backup lacks the fencing tokens of released locks, if there may be any.
+    ///
+    /// Taking or queueing for a lock uses up a revision without changing a key. So a lock may have
+    /// been released if there are more revisions than the key changes and the current holders and
+    /// waiters account for.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
@@ -439,7 +451,8 @@ impl LegacyBackupAttempt {
         Ok(self.daemon.call::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
     }
 
-    /// Brings the keys in raft mode up to `revision`, since some changed after they were listed.
+    /// Updates the copied keys in raft mode to their values at `revision`, the backup's revision.
+    /// They were listed earlier, page by page, so some may have changed or been deleted since.
     fn update_keys(
         &mut self,
         changed: &BTreeMap<Key, Vec<RecordedKeyChange>>,
@@ -460,8 +473,8 @@ impl LegacyBackupAttempt {
         Ok(())
     }
 
-    /// Copies the past versions of all changed keys. Returns the first revision with complete
-    /// history.
+    /// Adds the past versions of each key in `changes` to the backup. Returns the revision from
+    /// which the backup's history is complete.
     fn copy_history(
         &mut self,
         changes: &BackupChangeRecorder,
@@ -517,8 +530,9 @@ impl LegacyBackupAttempt {
         Ok(floor)
     }
 
-    /// Warns about the history of prefixes that have left raft mode. No watch delivers it, but the
-    /// daemon's count of history events reveals that it exists.
+    /// Warns that the backup lacks the history of prefixes that are no longer in raft mode. Watches
+    /// don't deliver that history. It is detected when the daemon counts more history events than
+    /// the watches have delivered.
     fn note_unwatched_history(&mut self, changes: &BackupChangeRecorder) {
         let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
         let unseen = all.saturating_sub(changes.count_until(self.status.revision));
@@ -529,8 +543,9 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Reads each key's version at the compaction revision `floor`, and its later versions up to
-    /// `revision`. Each version is paired with its revision.
+    /// Reads the history of each of `keys`: its version at `floor`, the oldest revision that
+    /// compaction has left, and its later versions up to `revision`. Each version is paired with
+    /// the revision that wrote it.
     fn versions(
         &mut self,
         keys: &[&Key],
@@ -554,7 +569,8 @@ impl LegacyBackupAttempt {
             versions.retain(|entry| entry.change.revision <= revision);
             all.push(to_backup_items(key, first.map(entry).transpose()?, versions)?);
         }
-        // The `history` operation omits lease ids, so read the versions again with `get`.
+        // Fill in the lease id of each past version. The `history` operation omits it, so read the
+        // versions again with `get`.
         let mut unknown = Vec::new();
         for (_, item) in
             all.iter_mut().flat_map(|versions| versions.iter_mut().rev().take(VERSIONS_READ_MAX))
@@ -650,8 +666,9 @@ fn entry(item: reply::Item) -> Result<Entry, CliError> {
     Ok(entry)
 }
 
-/// Converts the answer for a causal key into a backup item, or `None` if the key was deleted
-/// meanwhile. Adds the key to `cut` if the daemon omitted the values of some siblings.
+/// Converts the `get` reply for a key in causal mode into a backup item with its siblings
+/// (concurrent values). Returns `None` if the key no longer exists. If the reply omits the values
+/// of some siblings, adds the key to `cut`.
 fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
     let Some(item) = got.item else { return Ok(None) };
     let count = got.siblings.len();

@@ -71,7 +71,8 @@ pub(super) fn verify(path: &Path, output: &mut CliOutputStreams) -> Result<CliEx
     for Scan { chain, damage, .. } in scans {
         match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
             Ok(contents) => newest = Some(contents.head(None, true)),
-            // A running `backup --follow` has deleted this chain since it was listed.
+            // Both files are gone, so this is no damage: a running `backup --follow` has deleted
+            // this full backup and its changes since the directory was listed.
             Err(_) if [chain.full(), chain.changes()].iter().all(is_deleted) => {}
             Err(damage) => damages.push(damage),
         }

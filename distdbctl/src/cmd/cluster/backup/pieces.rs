@@ -13,8 +13,8 @@ use common::ops::status::Hello;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 
-/// Requests the pieces of a backup. After the first piece it uses binary frames if the node
-/// supports them, which saves both ends the work of base64.
+/// Fetches a backup from a node, one piece per request. If the node supports binary frames, all
+/// pieces but the first use them, which saves the base64 encoding and decoding.
 #[derive(Debug, Default)]
 pub(super) struct PieceRequester {
     /// Whether the node accepts binary frames; `None` until it has been queried. Each `backup`

@@ -13,10 +13,12 @@ use crate::term::atomic_file::{AtomicFile, unwritable};
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// The maximum number of preserved copies of a file, for one cluster id.
+/// The highest N in `PATH.ENDING.N`, the name under which an old backup is preserved instead of
+/// being overwritten.
 const KEPT_MAX: usize = 1_000;
 
-/// An unreadable backup up to this size contains at most a header, and is not worth preserving.
+/// An unreadable old backup is preserved, rather than overwritten, only if it is larger than this.
+/// A smaller file holds at most a header.
 const CONTENTS_BYTES_MIN: u64 = 100;
 
 /// Starts writing a backup to `path`. Refuses to overwrite a file that is not a backup. An old
@@ -38,7 +40,8 @@ pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
                     &"this file descriptor refers to a non-empty file; give its name instead",
                 ));
             }
-            // Ignore a failure: the file may belong to another user, who opened it for us.
+            // Make the backup private if possible. This fails if the file belongs to another user,
+            // who passed us its open descriptor.
             let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
         }
     }

@@ -88,8 +88,8 @@ pub(super) fn show_chains(
     Ok(exit)
 }
 
-/// Prints a note for each `.replaced` subdirectory. These hold the backups of a history that the
-/// cluster has abandoned.
+/// Tells the user about each `*.replaced` subdirectory of a backup directory. Such a subdirectory
+/// holds older backups that the cluster's current history does not continue.
 pub(super) fn note_replaced(directory: &Path, names: &[String], output: &CliOutputStreams) {
     for name in names.iter().filter(|name| name.ends_with(".replaced")) {
         let path = directory.join(name);

@@ -18,7 +18,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// The interval for polling whether the keys have changed. A rotation takes two heartbeats.
+/// How often `member rotate-key` checks whether the new TLS keys are in use. A rotation takes two
+/// heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn invite(request: Request) -> PreparedRequest {
@@ -78,7 +79,8 @@ pub(crate) fn rotate_keys(
     let deadline = client.deadline();
     let (changed, down) = loop {
         let Members { mut members } = client.call(&Request::Members)?;
-        // Recompute this on each poll: a member that hangs is marked as down only after a while.
+        // Determine the members that are down on every poll, not just once: a hung member is marked
+        // as down only after a while.
         let down = members.iter().filter(|member| member.state == PeerState::Down);
         let down: Vec<_> = down.map(|member| member.name.clone()).collect();
         members.retain(|member| has_new_key(member, !down.is_empty()));
@@ -133,7 +135,8 @@ fn begin_all_rotations(
         let request = Request::MemberRotateKey(RotateKey { member: Some(name.to_string()) });
         match (state != PeerState::Down).then(|| client.call(&request)) {
             Some(Ok(rotating)) => begun.push(rotating),
-            // Ignore the error if the member has gone down since it was listed.
+            // A failed request is an error only if the member is still up. If it has gone down
+            // since it was listed, the next arm skips it.
             Some(Err(error)) if !is_down(client, &name)? => return Err(error),
             Some(Err(_)) | None => absent.push(name),
         }

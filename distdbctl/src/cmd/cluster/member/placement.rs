@@ -19,8 +19,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// The interval for polling whether a swapped voter is demoted, which happens with the leader's
-/// next heartbeat.
+/// How often `member swap` checks whether the former voter has become an observer. That happens
+/// with the leader's next heartbeat.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn prune(
@@ -51,8 +51,9 @@ pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> PreparedRequest 
     })
 }
 
-/// Runs `member transfer`. It first fetches the preferred zone, to warn if leadership will return
-/// there. If that request fails, the transfer goes ahead without the warning.
+/// Runs `member transfer`. If the new leader is outside the zone that is preferred for leaders,
+/// this warns that leadership will move back. If the preferred zone can't be fetched, the transfer
+/// goes ahead without the warning.
 pub(crate) fn transfer(
     client: &mut CliNodeClient,
     member: Option<String>,

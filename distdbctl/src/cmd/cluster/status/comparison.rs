@@ -23,8 +23,8 @@ use common::ops::status::{Health, Status};
 use crate::term::client::{self, Deadline};
 use crate::term::flags::GlobalFlags;
 
-/// How long nodes with different hashes are sampled. A write reaches a healthy peer and its disk in
-/// much less time.
+/// How long `status --all` keeps comparing nodes whose state hashes differ, to rule out a write in
+/// flight as the cause. A write reaches a healthy peer and its disk in much less time.
 const SAMPLING_TIME: Duration = Duration::from_secs(2);
 const SAMPLE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -61,20 +61,25 @@ pub(super) fn difference(
     Some(format!("the nodes' states could not be compared, and health fails: {}", unhealthy.reason))
 }
 
-/// Two nodes whose state hashes have differed in every sample so far.
+/// Two nodes that may hold different data: their state hashes have differed each time that `status
+/// --all` has compared them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SuspectPair {
     /// The indexes of the two nodes in the list of statuses.
     first: usize,
     second: usize,
-    /// The number of samples for each XOR of the two nodes' state hashes. A state hash is itself
-    /// the XOR of one hash per mode. So a lasting difference in one mode keeps giving the same
-    /// value, even while keys in other modes are written.
+    /// Counts how often each XOR of the two nodes' state hashes was seen. If one value dominates,
+    /// the difference is lasting, rather than caused by writes in flight.
+    ///
+    /// This works because a state hash is the XOR of one hash per replication mode. Writes that
+    /// both nodes have applied in one mode don't change the bits in which another mode differs.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
 impl SuspectPair {
-    /// Records another sample of the two nodes. Returns `false` if their state hashes are equal.
+    /// Compares fresh statuses of the two nodes, and returns whether their state hashes still
+    /// differ. If the nodes have applied the same writes, it also counts the XOR of the hashes, for
+    /// `is_lasting`.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
@@ -87,7 +92,9 @@ impl SuspectPair {
         self.samples_by_bits.values().any(|count| *count > 1 && count * 2 > samples)
     }
 
-    /// Whether no write in flight can explain the difference in the first sample, `found`.
+    /// Whether the differing state hashes in `found` already prove that the two nodes hold
+    /// different data. They do if a write in flight can't be the cause: all keys are in raft mode,
+    /// or the nodes are in different clusters.
     fn is_proven(&self, found: &[Status]) -> bool {
         let first = &found[self.first];
         has_only_raft_keys(first) || first.cluster != found[self.second].cluster
@@ -119,8 +126,9 @@ pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     pairs
 }
 
-/// Whether two nodes report the same applied index and causal clock. Nodes without a raft log
-/// always report the index 0.
+/// Whether two nodes have made the same progress, so that their state hashes should be equal: they
+/// report the same applied Raft index and the same causal clock. A node without a Raft log always
+/// reports the index 0.
 fn are_comparable(one: &Status, other: &Status) -> bool {
     let clock = |status: &Status| status.causal.as_ref().map(|causal| causal.clock.clone());
     one.applied_index == other.applied_index && clock(one) == clock(other)

@@ -113,8 +113,8 @@ fn flatten(
     for (name, value) in fields {
         let own = name.as_scalar().filter(|text| !text.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
-        // YAML treats unusual white space as part of the name rather than as indentation, so the
-        // key would end up at another level.
+        // Refuse a name that starts with unusual white space, such as a no-break space. YAML
+        // doesn't count that as indentation, so the setting would be nested under the wrong parent.
         if matches!(&name.shape, ConfigTreeValue::Bare(text) if text.starts_with(char::is_whitespace))
         {
             let why = "it is indented with a no-break space or the like; use plain spaces";

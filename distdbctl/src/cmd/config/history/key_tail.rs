@@ -18,10 +18,12 @@ use common::ops::request::Request;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// The most changes in the first request. If that returns the whole history, no search is needed.
+/// How many changes `history KEY --limit` requests at first, from the start of the history. If the
+/// key has no more than these, no search for its last changes is needed.
 const FIRST_PAGE_CHANGES: u64 = 64;
 
-/// The factor by which each window is wider than the one before it.
+/// The search for a key's last changes reads backwards, in ranges of revisions. Each range is this
+/// many times as wide as the one before, until one holds too many changes.
 const WINDOW_GROWTH: u64 = 8;
 
 /// Returns the oldest retained revision, and the last `limit` changes of `key`.
@@ -37,7 +39,8 @@ pub(super) fn last_versions(
     let line = client.call_raw(&request(None, page_limit), None)?;
     let first = decode::reply::<reply::History>(&line)?;
     let page = first.result.expect("a success has a result");
-    // Only in raft mode is the header's revision the end of the key's history.
+    // `search` needs the revision at which the key's history ends. The reply's header gives that
+    // revision only for a key in raft mode.
     let last = first.header.revision.filter(|_| first.header.mode == Some(Mode::Raft));
     if let Some(last) = last.filter(|_| page.more && page_limit.is_some()) {
         let read = |from, count| client.call(&request(Some(from), Some(count)));
@@ -58,22 +61,28 @@ pub(super) fn last_versions(
     Ok((page.floor, latest))
 }
 
-/// Returns the oldest retained revision, and the last `limit` changes within `revisions`. `read`
-/// fetches one page of at most the given number of changes, from the given revision on.
+/// Finds a key's last `limit` changes within `revisions`, by reading ranges of revisions from the
+/// newest backwards. Returns the oldest retained revision and the changes.
+///
+/// `read(from, count)` must fetch at most `count` changes, from the revision `from` on.
 fn search(
     revisions: Range<u64>,
     limit: usize,
     mut read: impl FnMut(u64, u64) -> Result<reply::History, CliError>,
 ) -> Result<(u64, VecDeque<Version>), CliError> {
-    // Loop invariant: `latest` holds all changes from the revision `end` on.
+    // The loop moves `end` backwards, towards the oldest retained revision `floor`. Invariant:
+    // `latest` holds all of the key's changes from the revision `end` on.
     let Range { start: mut floor, mut end } = revisions;
     let mut latest = VecDeque::new();
     let mut width = limit as u64;
-    // All missing changes are known to be at or after this revision.
+    // Set once a range has held too many changes: the changes that are still needed are all at or
+    // after this revision.
     let mut lower_bound: Option<u64> = None;
     while latest.len() < limit && floor < end {
         let missing = (limit - latest.len()) as u64;
-        // A revision changes a key at most once, so a window of `missing` revisions always fits.
+        // Binary search: read the newer half of the revisions from `lower_bound` to `end`. But read
+        // at least `missing` revisions. They can't hold too many changes, because a revision
+        // changes a key at most once.
         if let Some(lower_bound) = lower_bound {
             width = missing.max(end.saturating_sub(lower_bound) / 2);
         }
@@ -85,7 +94,8 @@ fn search(
                 width = width.saturating_mul(WINDOW_GROWTH);
             }
             Ok(RevisionWindow::TooFull { first_change }) => lower_bound = Some(first_change + 1),
-            // Compaction has overtaken the search.
+            // The node has meanwhile compacted the start of this range. Continue with the revisions
+            // that it still has.
             Err(CliError { floor: Some(raised), .. }) if raised.get() > from => {
                 floor = raised.get();
             }
@@ -95,16 +105,18 @@ fn search(
     Ok((floor, latest))
 }
 
-/// What a range of revisions holds of a key's changes.
+/// The result of reading a key's changes in a range of revisions, with a limit on their number.
 enum RevisionWindow {
     Complete(Vec<Version>),
-    /// The range has more changes than were requested. The first has the revision `first_change`.
+    /// The limit on the number of changes was reached before the end of the range. `first_change`
+    /// is the revision of the oldest change in the range.
     TooFull {
         first_change: u64,
     },
 }
 
-/// Reads the changes within `revisions`, but at most `count` of them.
+/// Reads a key's changes within `revisions`, page by page through `read`. Gives up with `TooFull`
+/// if `count` changes don't reach the end of the range.
 fn read_window(
     revisions: Range<u64>,
     count: u64,

@@ -26,20 +26,21 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// How many times a read at the oldest revision is tried. Compaction keeps moving that revision
-/// while the cluster is written to.
+/// How many times a read at the oldest retained revision is tried. It can fail repeatedly, because
+/// in a busy cluster compaction may delete that revision before the read arrives.
 const ATTEMPTS_MAX: usize = 10;
 
-/// If the replay of a prefix finds too few changes, the search for its start is repeated for these
-/// multiples of `--limit`. That happens if transactions have written a key more than once.
+/// `history --prefix --limit N` estimates where the last N changes begin, and replays from there.
+/// If that yields too few, it estimates again for the next of these multiples of N. An estimate can
+/// fall short if a transaction has written a key more than once.
 const ESTIMATE_MARGINS: [u64; 3] = [1, 4, 32];
 
-/// The progress interval of the watch that replays history: how soon the node reports that there
-/// are no further changes.
+/// How often the node reports its progress on the watch that `history --prefix` uses to replay
+/// changes. Such a report tells the client that no more past changes will come.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many history requests are sent at once. Even with the longest keys, this many fit into a
-/// socket's buffer.
+/// How many `history` requests are sent before their answers are read. Even with the longest keys,
+/// this many fit into a socket's buffer.
 const REQUESTS_PER_BATCH: usize = 64;
 
 /// How many rows are printed at once. On a terminal, columns are aligned within each such group.
@@ -47,7 +48,8 @@ const ALIGNED_ROWS: usize = 256;
 
 #[derive(Serialize)]
 struct HistoryRow {
-    /// The key that has changed; set only with `--prefix`.
+    /// The key that has changed. Only `history --prefix` sets it, because `history KEY` shows a
+    /// single key.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Key>,
     #[serde(flatten)]
@@ -93,7 +95,8 @@ pub(crate) fn print(
     Ok(CliExitCode::DONE)
 }
 
-/// Returns the revision of the value that the last change of `key` replaced, if history has one.
+/// Returns the revision of the second-to-last change of `key`, to which `revert` can go back to
+/// undo the last one. Returns `None` if that change is unavailable, or is not a put.
 pub(crate) fn previous_put(client: &mut CliNodeClient, key: &Key) -> Option<u64> {
     let (_, rows) = rows_of_key(client, key, 2).ok()?;
     let previous = &rows.iter().nth_back(1)?.version;
@@ -105,8 +108,8 @@ pub(super) fn compaction_warning(floor: u64) -> Option<String> {
         .then(|| format!("history begins at revision {floor}; earlier changes were compacted"))
 }
 
-/// Returns the oldest retained revision, and at least the last `limit` rows of the history of
-/// `key`.
+/// Returns the oldest retained revision, and the rows that `history KEY` prints: at least the last
+/// `limit`, if there are that many.
 fn rows_of_key(
     client: &mut CliNodeClient,
     key: &Key,
@@ -116,7 +119,8 @@ fn rows_of_key(
     if floor > 1 && versions.len() < limit {
         let oldest;
         (floor, oldest) = at_oldest(floor, |at| item_at(client, key, at))?;
-        // A key without any retained change gets no row at all, because scripts test for that.
+        // Start with the value that the key had when the retained history begins. Skip that if no
+        // change was retained (`first` is 0): scripts rely on empty output in that case.
         let first = versions.front().map_or(0, |first| first.revision);
         if let Some(item) = oldest.filter(|item| item.mod_revision < first) {
             versions.push_front(last_put(item));
@@ -125,8 +129,8 @@ fn rows_of_key(
     Ok((floor, versions.into_iter().map(|version| HistoryRow { key: None, version }).collect()))
 }
 
-/// Returns the oldest retained revision, and at least the last `limit` rows of the history of
-/// `prefix`.
+/// Returns the oldest retained revision, and the rows that `history --prefix` prints: at least the
+/// last `limit`, if there are that many.
 fn rows_of_prefix(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -153,8 +157,9 @@ fn rows_of_prefix(
     Ok((floor, rows))
 }
 
-/// Returns the oldest retained revision and the last `limit` changes of `prefix`, if a replay of
-/// only the end of the history finds that many.
+/// The fast path of `history --prefix --limit`: replays only the recent history. Returns the oldest
+/// retained revision and the last `limit` changes, or `None` if the caller must replay the whole
+/// history to find that many.
 fn replay_tail(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -178,8 +183,8 @@ fn replay_tail(
     Ok(None)
 }
 
-/// Returns at least the `limit` most recently written keys with `prefix` at the moment `at`. The
-/// keys of one revision are in the order of their names, and later names count as newer.
+/// Returns the `limit` most recently written keys with `prefix`, as of `at`; it may return more.
+/// Among keys that were written in the same revision, those whose names sort later count as newer.
 fn newest_items(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -193,12 +198,13 @@ fn newest_items(
     let mut scan = binary_keys::scan(Span::prefix(prefix), Some(at));
     scan.descending = true;
     scan.sort = Sort::Mod;
-    // In a scan, the limit 0 means no limit.
+    // Request at least one key, because a scan treats the limit 0 as unlimited.
     scan.limit = limit.max(1) as u64;
     let mut items = scan_items(client, scan.clone())?;
     if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
-        // The limit may cut through the keys of one revision. The scan keeps their first names, but
-        // the output ends with their last, so that revision is read again in descending order.
+        // The scan may have returned only some of the keys written in the revision `oldest`. It
+        // picks the names that sort first, but those that sort last are needed. So read that
+        // revision's keys again, in descending order of name.
         items.retain(|item| item.mod_revision > oldest);
         scan.sort = Sort::Key;
         scan.min_mod_revision = oldest;
@@ -206,7 +212,8 @@ fn newest_items(
         scan.limit -= items.len() as u64;
         items.extend(scan_items(client, scan)?);
     }
-    // Keys that have left raft mode since `at` are not shown, so older keys must take their place.
+    // `history` omits keys that are no longer in raft mode. If the scan returned any, fewer than
+    // `limit` keys could remain, so fall back to reading all keys.
     if items.iter().any(|item| modes.mode_of(item.key.as_str()) != Mode::Raft) {
         return prefix_update::items_at(client, prefix, at, modes);
     }
@@ -236,8 +243,8 @@ fn rows_of_events(
     Ok(events.into_iter().map(row).collect())
 }
 
-/// Returns the time of each revision in `events`. A watch does not report times, so each is read
-/// from the history of one key that changed in that revision.
+/// Maps each revision in `events` to its time in Unix milliseconds. Watch events carry no time, so
+/// this sends a `history` request for one changed key of each revision.
 fn revision_times(
     client: &mut CliNodeClient,
     events: &[WatchEvent],
@@ -252,9 +259,11 @@ fn revision_times(
     for batch in revisions.chunks(REQUESTS_PER_BATCH) {
         for line in client.call_all(&Vec::from_iter(batch.iter().copied().map(request)))? {
             match decode::result::<reply::History>(&line) {
-                // The revision was compacted meanwhile, so its time stays unknown.
+                // The revision has been compacted since the watch delivered it, so its time stays
+                // unknown.
                 Err(CliError { floor: Some(_), .. }) => {}
-                // The key has left raft mode since, so the node no longer reports its history.
+                // The key is no longer in raft mode, so the node doesn't report its history. The
+                // revision's time stays unknown.
                 Err(CliError { code: CliErrorCode::Node(ErrorCode::ModeMismatch), .. }) => {}
                 page => times.extend(
                     page?
@@ -268,8 +277,8 @@ fn revision_times(
     Ok(times)
 }
 
-/// Replays the changes from `first` to `last`. Returns the first revision that was still available,
-/// and the last `limit` changes.
+/// Reads the changes under `prefix` from the revision `first` to `last`, through a watch. Returns
+/// the first of these revisions that was not yet compacted, and the last `limit` changes.
 fn replay_events(
     mut client: CliNodeClient,
     prefix: &str,
@@ -302,8 +311,8 @@ fn replay_events(
     Ok((first.max(watches.skipped_to()), changes.into()))
 }
 
-/// Calls `read` at `revision` or, if that was compacted, at the oldest retained revision. Also
-/// returns the revision that was used.
+/// Calls `read` at `revision`. If that revision has been compacted, retries at the oldest revision
+/// that the node still has. Returns the revision that was read, and the result.
 pub(crate) fn at_oldest<T>(
     mut revision: u64,
     mut read: impl FnMut(Moment) -> Result<T, CliError>,
@@ -326,8 +335,8 @@ pub(crate) fn item_at(
     client.call(&get).map(|reply: reply::Get| reply.item)
 }
 
-/// Reconstructs the last put of a key from its item, for a put that was compacted. Its author and
-/// time are unknown.
+/// Builds the history entry for the put that wrote a stored item, when compaction has deleted the
+/// real entry. The put's author and time are unknown.
 fn last_put(Item { value, value_b64, mod_revision, version, .. }: Item) -> Version {
     let version = Some(version);
     Version {

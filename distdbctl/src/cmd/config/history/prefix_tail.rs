@@ -28,31 +28,39 @@ use common::ops::span::Span;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// The number of strides into which the search divides the history.
+/// To find where a prefix's last changes begin, the search samples its keys at evenly spaced past
+/// revisions. This is the number of such steps that span the whole history.
 const STRIDES: u64 = 64;
 
-/// The shortest stride. It keeps the search of a short history to a few rounds.
+/// The smallest step, in revisions, when the search for a prefix's last changes walks back through
+/// history. It keeps the search of a short history to a few round trips.
 const STRIDE_MIN: u64 = 63;
 
-/// How many samples are requested together. Each makes the node look at all keys of the prefix.
+/// How many past revisions of a prefix are sampled in one round trip. Each sample is a scan that
+/// makes the node visit all keys with the prefix.
 const SAMPLES_PER_ROUND: u64 = 8;
 
-/// The most round trips of a search. After these, the best estimate so far is used.
+/// The most round trips spent on estimating where a prefix's last changes begin. After these, the
+/// best estimate so far is used.
 const ROUNDS_MAX: usize = 32;
 
-/// The most keys in a sample.
+/// How many of a prefix's most recently written keys are fetched, at most, for each sampled
+/// revision.
 const SAMPLED_KEYS_MAX: u64 = 8;
 
-/// The state of a prefix at one revision.
+/// A summary of the keys with a prefix at one past revision. Comparing two summaries gives a lower
+/// bound for the number of changes between them.
 #[derive(Debug, PartialEq)]
 struct PrefixSample {
     key_count: u64,
-    /// The most recently written keys, newest first, without their values.
+    /// The few keys with the prefix that were written last, as of the sampled revision. They are
+    /// ordered newest first, and have no values.
     newest: Vec<Item>,
 }
 
-/// Returns a revision within `revisions` from which `prefix` probably has `wanted` changes, and not
-/// many more. Returns `None` if the whole history has to be replayed.
+/// Estimates the revision at which the last `wanted` changes under `prefix` begin, so that
+/// `history` can replay from there. The replay probably finds enough changes, and not many more.
+/// Returns `None` if all of `revisions` must be replayed.
 pub(super) fn estimate_start(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -62,7 +70,8 @@ pub(super) fn estimate_start(
     let request = |revision: &u64| {
         let mut scan = Scan::new(Span::prefix(prefix));
         scan.revision = Some(*revision);
-        // The state at a past revision is the same on all nodes, so the leader need not be asked.
+        // A stale read is exact here, because the keys at a past revision are the same on all
+        // nodes. It saves asking the leader.
         scan.read = Some(Read::Stale);
         scan.sort = Sort::Mod;
         scan.descending = true;
@@ -71,7 +80,7 @@ pub(super) fn estimate_start(
         Request::Scan(scan)
     };
     let (oldest, last) = revisions.into_inner();
-    // Replaying a history this short costs less than searching it.
+    // With so few revisions, replaying all of them is cheaper than estimating where to start.
     if last.saturating_sub(oldest) <= wanted.saturating_add(STRIDE_MIN) {
         return None;
     }
@@ -81,7 +90,8 @@ pub(super) fn estimate_start(
         if revisions.is_empty() {
             break;
         }
-        // If an error lasts, the replay reports it.
+        // On an error, give up the estimate. The caller then replays the whole history, and reports
+        // the error if it persists.
         let lines = client.call_all(&Vec::from_iter(revisions.iter().map(request))).ok()?;
         for (revision, line) in revisions.into_iter().zip(lines) {
             match decode::result::<Page>(&line) {
@@ -89,7 +99,8 @@ pub(super) fn estimate_start(
                     let sample = PrefixSample { key_count: page.count?, newest: page.items };
                     search.samples.insert(revision, sample);
                 }
-                // The revision was compacted meanwhile, or skipped by a restore.
+                // The node can't read this revision: it was compacted meanwhile, or a restore
+                // skipped it. Search only from `floor`, the next readable revision, on.
                 Err(CliError { floor: Some(floor), .. }) => search.give_up_before(floor.get()),
                 Err(_) => return None,
             }
@@ -98,9 +109,11 @@ pub(super) fn estimate_start(
     search.proven_start()
 }
 
-/// The samples that were taken so far, and the policy that chooses the next ones.
+/// A search for the revision at which the last `wanted` changes of a prefix begin. It holds samples
+/// of the prefix's keys at past revisions, and chooses which revisions to sample next.
 struct TailSearch {
-    /// The oldest revision that can be sampled.
+    /// The lower end of the search: the oldest revision at which the node can still read the
+    /// prefix.
     oldest: u64,
     last: u64,
     wanted: u64,
@@ -113,7 +126,9 @@ impl TailSearch {
         self.samples = self.samples.split_off(&self.oldest);
     }
 
-    /// The newest revision from which the samples prove the wanted number of changes.
+    /// Returns the latest revision from which a replay should find at least `wanted` changes,
+    /// judging by the differences between the samples. `None` if the samples don't show that many
+    /// yet.
     fn proven_start(&self) -> Option<u64> {
         let mut proven = 0;
         let earliest = self.intervals().find(|interval| {
@@ -123,7 +138,8 @@ impl TailSearch {
         earliest.map(|interval| interval.after + 1)
     }
 
-    /// The revisions to sample next. There are none once the search is finished.
+    /// Returns the revisions at which to sample the prefix's keys next, to narrow down where its
+    /// last `wanted` changes begin. The set is empty once the search is finished.
     fn next_revisions(&self) -> BTreeSet<u64> {
         let Some((&first, sample)) = self.samples.first_key_value() else {
             return BTreeSet::from([self.last]);
@@ -131,8 +147,9 @@ impl TailSearch {
         if self.proven_start().is_some() || first <= self.oldest {
             return self.newest_unclear().map(|interval| interval.split()).unwrap_or_default();
         }
-        // Older samples cost the node more. If the newest sample already lists `wanted` keys, the
-        // next one is taken just before the oldest of their puts.
+        // Shortcut: if the only sample so far lists `wanted` keys, their puts are already enough
+        // changes. Sample just before the oldest of those puts. Stepping further back would cost
+        // the node more.
         let shows_enough = first == self.last && sample.newest.len() as u64 >= self.wanted;
         if let Some(item) = sample.newest.last().filter(|_| shows_enough) {
             return BTreeSet::from([item.mod_revision.saturating_sub(1).max(self.oldest)]);
@@ -141,14 +158,16 @@ impl TailSearch {
         (1..=SAMPLES_PER_ROUND).map(step_back).collect()
     }
 
-    /// The newest interval that is worth splitting: the replay would include it, and it may hide
-    /// more changes than its samples prove.
+    /// Returns the newest interval between two samples that needs more samples inside it. That is
+    /// an interval which the replay would cover, and which may hold more changes than its two
+    /// samples reveal.
     fn newest_unclear(&self) -> Option<SampleInterval<'_>> {
         let mut missing = self.wanted;
         let mut intervals = self.intervals().peekable();
         while let Some(interval) = intervals.next().filter(|_| missing > 0) {
             let proven = interval.proven_changes().min(missing);
-            // After a deletion, keys may well have been created and deleted again unnoticed.
+            // Samples miss keys that are created and deleted between them. That is more likely in
+            // this interval if keys were deleted in the one just before it.
             let follows_deletion = intervals.peek().is_some_and(SampleInterval::loses_keys);
             let is_suspect = proven > 0 || follows_deletion || interval.width() > self.stride();
             if is_suspect && interval.width() > proven.max(1) {
@@ -159,8 +178,9 @@ impl TailSearch {
         None
     }
 
-    /// The distance between the samples of the first pass. It has no small factor. Otherwise, a key
-    /// that is created and deleted in a short cycle could be absent at every sample.
+    /// Returns the number of revisions between samples while the search steps back through history.
+    /// The number has no small prime factor. Otherwise, a key that is created and deleted every few
+    /// revisions could be absent from every sample.
     fn stride(&self) -> u64 {
         let mut stride = (self.last.saturating_sub(self.oldest) / STRIDES).max(STRIDE_MIN);
         while [2, 3, 5, 7].iter().any(|factor| stride.is_multiple_of(*factor)) {
@@ -169,7 +189,8 @@ impl TailSearch {
         stride
     }
 
-    /// The intervals between adjacent samples, newest first.
+    /// Returns the ranges of revisions between each two adjacent samples of the prefix, newest
+    /// first.
     fn intervals(&self) -> impl Iterator<Item = SampleInterval<'_>> {
         let pairs = self.samples.iter().rev().skip(1).zip(self.samples.iter().rev());
         pairs.map(|((after, earlier), (until, later))| SampleInterval {
@@ -181,7 +202,8 @@ impl TailSearch {
     }
 }
 
-/// The revisions after `after`, up to and including `until`, with the samples at both ends.
+/// The range of revisions between two samples of a prefix's keys. It excludes the revision `after`,
+/// and includes `until`.
 struct SampleInterval<'a> {
     after: u64,
     until: u64,
@@ -198,15 +220,17 @@ impl SampleInterval<'_> {
         self.later.key_count < self.earlier.key_count
     }
 
-    /// The minimum number of changes in the interval. It can be too high only if a transaction has
-    /// written one key twice, which raises the key's version by two but is one change.
+    /// Returns a lower bound for the number of key changes in this interval, from comparing the
+    /// samples at its ends. The bound can be too high only if a transaction has written one key
+    /// twice: that adds two to the key's version, but is one change.
     fn proven_changes(&self) -> u64 {
         let puts: u64 = self.later.newest.iter().map(|item| self.proven_puts(item)).sum();
         let created_or_deleted = self.later.key_count.abs_diff(self.earlier.key_count);
         puts.max(created_or_deleted).max((self.earlier != self.later).into())
     }
 
-    /// The minimum number of puts in the interval that have led to `item` of the later sample.
+    /// Returns a lower bound for how often the key of `item` was written in this interval. `item`
+    /// must come from the sample at the interval's end.
     fn proven_puts(&self, item: &Item) -> u64 {
         let before = self.earlier.newest.iter().find(|before| before.key == item.key);
         let puts = if item.create_revision > self.after {
@@ -217,7 +241,8 @@ impl SampleInterval<'_> {
         puts.min(item.mod_revision.saturating_sub(self.after))
     }
 
-    /// Revisions that divide the interval: evenly spaced ones, and those around its newest put.
+    /// Returns the revisions inside this interval to sample next: evenly spaced ones, plus the
+    /// revision of the interval's newest put and the one before it.
     fn split(&self) -> BTreeSet<u64> {
         let step = (self.width() / SAMPLES_PER_ROUND) | 1;
         let spaced = (1..SAMPLES_PER_ROUND).map(|steps| self.until.saturating_sub(steps * step));

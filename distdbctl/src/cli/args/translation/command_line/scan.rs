@@ -75,7 +75,9 @@ impl RewritableCommandLine {
         Self { command: syntax.ours.to_owned(), is_renamed, ..line }
     }
 
-    /// Scans `words`, which were mistaken for the program to run, as further flags and operands.
+    /// Corrects an earlier parse that took `words` for the program to run, as in `lock NAME
+    /// PROGRAM`. Parses them again, adds their flags and operands to this line, and finds the real
+    /// start of the program.
     pub(in crate::cli::args::translation) fn rescan_program(
         &mut self,
         words: &[OsString],
@@ -201,7 +203,8 @@ impl FlagScanner {
         short.unwrap_or_else(|| vec![ParsedFlag { name, value, is_joined: true }])
     }
 
-    /// Splits a group of short flags, such as `-rf`. Returns `None` if a letter is no known flag.
+    /// Splits a group of short flags, such as `-rf`, into single flags. Returns `None` if any
+    /// letter is not a known flag.
     fn short_flags(&self, word: &[u8]) -> Option<Vec<ParsedFlag>> {
         let mut flags = Vec::new();
         for (at, letter) in word.iter().map(|byte| char::from(*byte)).enumerate().skip(1) {

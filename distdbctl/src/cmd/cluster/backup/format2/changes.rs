@@ -15,11 +15,13 @@ use distdb_client::raw::Clock;
 use crate::cmd::cluster::backup::format2::bulk::LegacyBackupConnection;
 use crate::term::error::CliError;
 
-/// A change of a key in raft mode.
+/// A put or delete of a key in raft mode, as seen by a watch during the backup of a version 0.1
+/// daemon.
 pub(super) struct RecordedKeyChange {
     pub(super) revision: u64,
     pub(super) kind: EventKind,
-    /// The order in which the change arrived, which orders the changes within one revision.
+    /// How many changes the watches delivered before this one. It orders the changes that share a
+    /// revision.
     position: usize,
 }
 
@@ -27,20 +29,24 @@ pub(super) struct RecordedKeyChange {
 pub(super) struct BackupChangeRecorder {
     daemon: LegacyBackupConnection,
     watches: Watches,
-    /// The last revision to record. Later changes are ignored.
+    /// The backup's revision, or `u64::MAX` until that is known. Later changes are not recorded.
     last: u64,
-    /// The first revision from which all changes were recorded. A compaction can raise it.
+    /// The revision from which the recorded changes are complete. It rises if the daemon compacts
+    /// history that the watches have not delivered yet.
     pub(super) floor: u64,
     pub(super) of_keys: BTreeMap<Key, Vec<RecordedKeyChange>>,
     count: usize,
 }
 
 impl BackupChangeRecorder {
-    /// Watches that are silent for this long have probably delivered all past changes.
+    /// If the watches that replay history deliver nothing for this long, they have probably caught
+    /// up.
     const QUIET: Duration = Duration::from_millis(50);
 
-    /// Starts watching from revision `floor`. A watch gets the changes in raft mode only if its own
-    /// prefix is in raft mode, so one is opened for each outermost such prefix.
+    /// Starts recording all changes in raft mode from the revision `floor` on.
+    ///
+    /// A watch delivers such changes only if the watched prefix is itself in raft mode. So this
+    /// opens one watch for each raft prefix that is not inside another one.
     pub(super) fn begin(
         other: &LegacyBackupConnection,
         modes: &ModeTable,
@@ -62,15 +68,16 @@ impl BackupChangeRecorder {
         changes.take_ready().map(|()| changes)
     }
 
-    /// Records the changes that have already arrived. It stops after [`Self::QUIET`], because under
-    /// load more keep arriving.
+    /// Records the changes that the watches have already received, without waiting for more. It
+    /// runs for at most [`Self::QUIET`], because under load new changes never stop arriving.
     pub(super) fn take_ready(&mut self) -> Result<(), CliError> {
         let until = Instant::now() + Self::QUIET;
         while self.take(Instant::now())? && Instant::now() < until {}
         Ok(())
     }
 
-    /// Waits for all changes up to revision `last`, closes the watches, and drops later changes.
+    /// Ends the recording at the revision `last`: waits until the watches have delivered all
+    /// changes up to it, closes them, and discards the recorded changes after it.
     pub(super) fn end_at(&mut self, last: u64) -> Result<(), CliError> {
         self.last = last;
         let mut quiet_at = Instant::now() + Self::QUIET;
@@ -93,7 +100,8 @@ impl BackupChangeRecorder {
         Ok(())
     }
 
-    /// Handles the next event of the watches. Returns `false` if none arrives before `until`.
+    /// Waits for the next watch event, and records the key changes in it. Returns `false` if no
+    /// event arrives before `until`.
     fn take(&mut self, until: Instant) -> Result<bool, CliError> {
         let event = self.daemon.client.next_event(&mut self.watches, until)?;
         self.floor = self.floor.max(self.watches.skipped_to());
@@ -120,18 +128,20 @@ impl BackupChangeRecorder {
         }
     }
 
-    /// Counts the recorded changes up to and including revision `last`.
+    /// Counts the key changes that the watches have delivered, up to and including the revision
+    /// `last`.
     pub(super) fn count_until(&self, last: u64) -> u64 {
         self.of_keys.values().flatten().filter(|change| change.revision <= last).count() as u64
     }
 
-    /// Counts the revisions in which at least one key changed.
+    /// Counts the distinct revisions among the key changes that the watches have delivered.
     pub(super) fn count_revisions(&self) -> u64 {
         self.of_keys.values().flatten().map(|change| change.revision).collect::<BTreeSet<_>>().len()
             as u64
     }
 
-    /// Returns a number that orders the change of `key` among the other changes of `revision`.
+    /// Returns a sort key for the change of `key` at `revision`. If a revision changed several
+    /// keys, sorting by it gives the order in which the watches delivered those changes.
     pub(super) fn position(&self, key: &Key, revision: u64) -> usize {
         let all = &self.of_keys[key];
         all.binary_search_by_key(&revision, |change| change.revision)

@@ -17,7 +17,8 @@ pub(super) struct HistoryPage {
     pub(super) next: Option<u64>,
 }
 
-/// One change in the answer to a `history` request. It identifies its author only by user id.
+/// One change of a key, as a daemon of version 0.1 reports it in a `history` reply. The change's
+/// author is given only as a numeric user id.
 #[derive(Deserialize)]
 pub(super) struct HistoryEntry {
     #[serde(flatten)]
@@ -25,8 +26,9 @@ pub(super) struct HistoryEntry {
     uid: Option<u32>,
 }
 
-/// Converts a key's value at the compaction revision (`first`) and its later changes into backup
-/// items, each paired with its revision.
+/// Converts a key's history into backup items, each paired with the revision that wrote it. `first`
+/// is the key's entry at the oldest retained revision, if it existed then. `versions` are its
+/// changes from that revision on.
 pub(super) fn to_backup_items(
     key: &Key,
     first: Option<Entry>,
@@ -40,7 +42,8 @@ pub(super) fn to_backup_items(
         let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
         let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
         let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
-        // A change at the compaction revision is already present as `first`; add only its author.
+        // A put at exactly the oldest retained revision is both in `first` and in `versions`. Don't
+        // add it twice; only copy its author, which `first` lacks.
         if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
             entry.author = author;
             continue;

@@ -12,10 +12,11 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::term::client::CliNodeClient;
 
-/// Candidate lock names, each with the sharing mode that each lease claimed it with.
+/// The possible lock names found in a daemon's files. For each name, it maps the leases that
+/// requested the lock to whether they requested it as shared or exclusive.
 ///
-/// The mode is `None` if the records disagree. That can happen because the log also contains
-/// requests that had no effect, and claims that have ended.
+/// The value is `None` if the files show both. That can happen because the log also contains
+/// requests that had no effect, and locks that were released.
 pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// Finds the daemon's data directory through the `LOCK` file that its process has open. Returns
@@ -26,20 +27,21 @@ pub(super) fn data_directory(client: &CliNodeClient) -> Option<PathBuf> {
     let locks = open.filter_map(|descriptor| {
         fs::read_link(descriptor.path()).ok().filter(|target| target.ends_with("LOCK"))
     });
-    // Use the daemon's view of the file system: in a container or under systemd, its mounts may
-    // differ.
+    // Resolve the path through `/proc/PID/root`. In a container or under systemd, the daemon may
+    // have other mounts than this process, so the same path could name another directory here.
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let mut locked =
         locks.filter_map(|lock| Some(root.join(lock.parent()?.strip_prefix("/").ok()?)));
     locked.find(|directory| directory.join("node").is_file())
 }
 
-/// How many times the directory is listed. Each snapshot that the daemon takes during the search
-/// creates files that only the next listing finds.
+/// How many times the daemon's data directory is listed while its files are searched for lock
+/// names. A snapshot during the search creates new files, which only a later listing finds.
 const LISTINGS_MAX: usize = 8;
 
-/// Searches the files of a running daemon for bytes that look like a lock claim by one of `leases`.
-/// Unreadable files are skipped; the caller warns about claims that were not found.
+/// Finds lock names for a backup, by searching a running daemon's snapshots and log for bytes that
+/// look like a lock request by one of `leases`. Unreadable files are skipped; the caller warns if
+/// locks remain unfound.
 pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockClaimsByName {
     let mut names = LockClaimsByName::new();
     let mut searched = BTreeSet::new();
@@ -58,8 +60,9 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
     };
     for file in files.filter(|file| searched.insert(file.clone())) {
         if file.starts_with("snapshot-") {
-            // A snapshot encodes a lock as its name, its number of claims, and the first claim with
-            // its token. Try to decode one at every offset.
+            // A snapshot encodes a lock as its name, its number of holders and waiters, and then
+            // the token, lease and sharing of the first. Where the locks begin is not known here,
+            // so try to decode one at every byte offset.
             let head = snapshot_head(&directory.join(file)).unwrap_or_default();
             let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
             for lock in locks {
@@ -78,12 +81,13 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
     names
 }
 
-/// The first bytes of a log entry that claims a lock: the postcard indexes of two nested enum
-/// variants.
+/// The two bytes that begin a lock request in the log of a version 0.1 daemon. They are the indexes
+/// of two nested enum variants, as the `postcard` format encodes them.
 const LOCK_COMMAND: [u8; 2] = [5, 9];
 
-/// Reads the first frame of a snapshot, which contains the locks. The frame's payload follows the
-/// 64-byte file header, the frame's length and its checksum.
+/// Returns the payload of the first frame in a snapshot file, which is where the locks are stored.
+/// The payload starts at byte 72, after the 64-byte file header and the frame's length and
+/// checksum.
 fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
     let mut file = File::open(path).ok()?;
     let mut before = [0; 72];
