@@ -6,8 +6,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::formats::excerpt::excerpt;
 
-/// The longest refused argument that a usage error repeats in full. A longer word is more likely a
-/// passphrase than a mistyped flag or command.
+/// The longest unknown word of lowercase letters that a usage error repeats in full. A longer one
+/// is more likely a passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;
 
 /// How many characters, not counting leading dashes, a usage error shows of an argument that may be
@@ -41,8 +41,8 @@ pub(super) fn render(error: &clap::Error) -> String {
     if shown == rendered { text } else { text.replace(&rendered, &shown) }
 }
 
-/// The shortest word that is hidden from error messages as a possible secret. Random tokens and the
-/// lines of a PEM key are at least this long, and few ordinary words are.
+/// The shortest word that counts as a possible secret, and is hidden in a suggested command. Random
+/// tokens and the lines of a PEM key are at least this long, and few ordinary words are.
 const TOKEN_BYTES_MIN: usize = 16;
 
 /// Whether `value` contains what looks like a token, a generated password or a PEM key. When an

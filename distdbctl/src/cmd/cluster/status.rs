@@ -93,8 +93,8 @@ pub(crate) fn status_of_one(
     }
     let mut client = CliNodeClient::new(globals)?;
     let found: Status = decode::result(&status().send(&mut client)?)?;
-    // Print only this node's status for scripts, and for an agent (a node that forwards requests to
-    // the members) without a connection, which can't list the members.
+    // Omit the list of members if the output is for a script. Also omit it for an agent (a node
+    // that forwards requests) that is connected to no member, since it can't list them.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }

@@ -35,8 +35,8 @@ pub(crate) fn run(
     request(has_short_history).run(client, output)
 }
 
-/// Prepares `upgrade finalize` for a batch. A batch can't read the old cluster version first, so it
-/// warns that history is now kept longer even if that was already so.
+/// Prepares `upgrade finalize` for a batch. A batch can't read the old cluster version first. So if
+/// the version rises, it warns that history is now kept longer even if that was already so.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

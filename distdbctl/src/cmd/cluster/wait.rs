@@ -108,8 +108,8 @@ fn wait_across_members(
     }
 }
 
-/// After a `wait` has failed with a transient `error`, sends `hello` until the node answers.
-/// Returns `true` if the node is an agent (it forwards requests to a member), so that the wait can
+/// After a `wait` has failed with a transient `error`, retries `hello` for a limited time. Returns
+/// `true` if the node answers as an agent (it forwards requests to a member), so that the wait can
 /// be repeated.
 fn is_agent_reconnected(
     client: &mut CliNodeClient,

@@ -66,9 +66,8 @@ pub(crate) fn call(
             return Ok(CliExitCode::DONE);
         }
         let connection = client.connect(Awaits::Nobody, deadline)?;
-        // Check that the node is alive, with extra requests, only if the watch request has an id.
-        // After a watch without an id, the node stops reading the connection, and would never
-        // answer.
+        // Send liveness probes only if the watch request has an id. After a watch without an id,
+        // the node stops reading the connection, and would never answer a probe.
         connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
         reply = loop {
             if let Some(line) = client.receive_ready()? {

@@ -72,9 +72,9 @@ pub(super) fn follow(
         let begun = Instant::now();
         follower.set_clock(unix_ms());
         let stepped = follower.step(Time(begun - origin), &mut |request| node.call(spec, request));
-        // The follower warns if the node's clock differs from ours. But a slow node reads its clock
-        // later than we did, which looks like a difference. So drop the warning if the difference
-        // is no larger than the duration of the request.
+        // `backup --follow` warns if the node's clock differs from ours. But a slow node reads its
+        // clock later than we did, which looks like a difference. So drop the warning if the
+        // duration of the request explains the difference.
         let took = begun.elapsed();
         let is_explained_by_delay = |notice: &Notice| {
             let Notice::Clocks(ms) = notice else { return false };

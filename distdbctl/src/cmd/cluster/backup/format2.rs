@@ -78,7 +78,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// read, which is slow because the daemon walks back through all later versions.
 const VERSIONS_READ_MAX: usize = 500;
 
-/// The most keys that are named in one warning about data that the backup omits.
+/// The most keys that are named in one of the backup's warnings. The rest are only counted.
 const KEYS_PER_NOTE_MAX: usize = 10;
 
 /// A backup of a daemon of data format 2, with a note to the user for each thing that it omits.
@@ -293,8 +293,8 @@ impl LegacyBackupAttempt {
     }
 
     /// Adds the leases and locks to the backup. Returns the revision at which the leases were
-    /// listed, which becomes the backup's revision. If the node has no majority, it skips both and
-    /// returns the node's current revision.
+    /// listed, which becomes the backup's revision. If stale reads are allowed and the node has no
+    /// majority, it skips leases and locks, and returns the node's current revision.
     fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
         if self.read.is_some() && !self.has_majority()? {
             return self.skip_leases_and_locks();

@@ -78,8 +78,8 @@ pub(super) struct SuspectPair {
 
 impl SuspectPair {
     /// Compares fresh statuses of the two nodes, and returns whether their state hashes still
-    /// differ. If the nodes have applied the same writes, it also counts the XOR of the hashes, for
-    /// `is_lasting`.
+    /// differ. If they report the same applied index and causal clock, it also counts the XOR of
+    /// the hashes, for `is_lasting`.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
@@ -126,9 +126,8 @@ pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     pairs
 }
 
-/// Whether two nodes have made the same progress, so that their state hashes should be equal: they
-/// report the same applied Raft index and the same causal clock. A node without a Raft log always
-/// reports the index 0.
+/// Whether two nodes report the same applied Raft index and the same causal clock, so that it makes
+/// sense to compare their state hashes. A node without a Raft log always reports the index 0.
 fn are_comparable(one: &Status, other: &Status) -> bool {
     let clock = |status: &Status| status.causal.as_ref().map(|causal| causal.clock.clone());
     one.applied_index == other.applied_index && clock(one) == clock(other)
