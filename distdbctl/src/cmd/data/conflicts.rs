@@ -22,7 +22,7 @@ use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// `conflicts`.
+/// The subcommands of `conflicts`, which list, show and resolve a key's concurrent values.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum ConflictsCommand {
@@ -80,8 +80,8 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
     }))
 }
 
-/// Runs `conflicts` outside a batch. Only here does `resolve` support `--take`, and `list` warn if
-/// the user may read only some of the keys.
+/// Runs `conflicts` as a command of its own, rather than as a line of `batch`. Unlike in `batch`,
+/// `resolve` supports `--take`, and `list` warns if the user may read only some of the keys.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: ConflictsCommand,

@@ -107,7 +107,8 @@ fn to_output(
     Ok(CommandOutput::new(text, reply).or(is_any, CliExitCode::NO))
 }
 
-/// Runs `delete` outside a batch, where a prefix may span several replication modes.
+/// Runs `delete` as a command of its own, rather than as a line of `batch`. Unlike in `batch`, the
+/// keys with the prefix may be in several replication modes.
 pub(crate) fn delete_any(
     client: &mut CliNodeClient,
     delete: DeleteArgs,
@@ -137,9 +138,11 @@ pub(crate) fn delete_any(
     }
 }
 
-/// Deletes the keys with a prefix that spans several modes, one request for each key. The node
-/// refuses such a prefix in a single request, and `--once` covers only a single request. Returns
-/// `refusal` if the request is not such a deletion.
+/// Deletes the keys with a prefix one by one, after the node has refused to delete them in one
+/// request because they span several replication modes. Returns the node's `refusal` if `request`
+/// is not such a deletion.
+///
+/// Don't call this with `--once`, which can deduplicate only a single request.
 fn delete_across_modes(
     client: &mut CliNodeClient,
     request: &Request,

@@ -103,8 +103,8 @@ pub(crate) fn export(
     Ok(CliExitCode::DONE)
 }
 
-/// Passes the text keys, and then the binary keys, to `take`. Returns the reason if they are not a
-/// snapshot of a single moment.
+/// Reads the keys to export, and passes them to `take`: first the UTF-8 keys, then the binary ones.
+/// If the keys were not all read as of one moment, returns the reason for that.
 fn read_all(
     client: &mut CliNodeClient,
     range: Range,
@@ -121,8 +121,8 @@ fn read_all(
     let why_inconsistent = spans_revisions.then_some("some keys are in causal or broadcast mode");
     let Some(at) = revision.map(Moment::Revision) else { return Ok(why_inconsistent) };
     let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
-        // The revision was compacted meanwhile. Only a list that has already begun survives that,
-        // so read the current binary keys instead.
+        // The revision at which the UTF-8 keys were listed has been compacted, so no new list can
+        // start at it. Read the binary keys as they are now instead.
         Err(CliError { floor: Some(_), .. }) => {
             (binary_keys::has_any(client, &prefix, None)?, None)
         }

@@ -53,7 +53,8 @@ struct ImportSummary {
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
-    /// Whether the cluster's modes can't be changed; copied from [`ImportTarget::has_fixed_mode`].
+    /// Whether the cluster was created in broadcast mode, so that no prefix can be switched to
+    /// another replication mode.
     #[serde(skip)]
     has_fixed_mode: bool,
 }

@@ -23,7 +23,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// `lease`.
+/// The subcommands of `lease`, which manage leases.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum LeaseCommand {

@@ -117,7 +117,8 @@ fn counted(count: u64) -> CommandOutput<KeyCountOutput> {
     CommandOutput::new(TextOutput::plain(count), KeyCountOutput { count })
 }
 
-/// Runs `list` outside a batch, and also warns if binary keys were omitted.
+/// Runs `list` as a command of its own, rather than as a line of `batch`. Afterwards it warns if
+/// the range also has binary keys, which were not listed.
 pub(crate) fn list_any(
     globals: &GlobalFlags,
     list: &ListArgs,

@@ -65,8 +65,8 @@ pub(crate) fn watch(
     }
     let is_initial = watch.initial && from.is_none();
     if is_initial {
-        // A cursor can't record a position within the initial keys, so they are all delivered, even
-        // beyond `--count`.
+        // With `--cursor`, deliver all existing keys for `--initial`, even beyond `--count`,
+        // because the cursor file can't record that only some of them were delivered.
         consumer.is_indivisible = cursor.is_some();
         match take_initial(&mut client, &spec, &mut consumer, output)? {
             InitialWatchKeysOutcome::DeliveredAt(revision) => from = Some(revision + 1),
@@ -74,15 +74,16 @@ pub(crate) fn watch(
         }
         consumer.is_indivisible = false;
     }
-    // With --host, skip the check for binary keys: its connection would be another ssh login.
+    // A second connection checks whether the range has binary keys, which the watch omits. Skip
+    // that check with `--host`, where each connection costs another ssh login.
     let other = globals.host.is_none().then(|| client.another());
     let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
         .map_err(|error| if is_initial { with_initial_hint(error) } else { error })?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
-        // Save the position now, so that a restart delivers all later changes even if none has been
-        // handled yet.
+        // Write the starting revision to the cursor file now. If the process is restarted before it
+        // has handled any change, it then resumes from here and misses nothing.
         cursor.advance(stream.delivered_revision(), last)?;
     }
     if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
@@ -96,9 +97,9 @@ pub(crate) fn watch(
     RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
-/// Corrects the hint of a watch that fails to start after the initial keys were delivered. A
-/// `compacted` error without a compaction revision comes only from version 0.1, in the modes that
-/// have no history.
+/// Replaces the misleading hint of the error that a node of version 0.1 returns for `watch
+/// --initial` outside raft mode. Only that case gives `compacted` without a compaction revision.
+/// Other errors are returned unchanged.
 fn with_initial_hint(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
         return error;
@@ -109,8 +110,8 @@ fn with_initial_hint(error: CliError) -> CliError {
     )
 }
 
-/// Fails if the cluster is behind the revision `handled`. That means that it was restored from an
-/// older backup, so its next revisions don't continue those that this watch has seen.
+/// Fails if the cluster has not reached `handled`, the last revision that this watch has handled.
+/// Such a cluster was restored from an older backup, so the watch can't resume in its history.
 fn check_reached(
     client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
@@ -119,7 +120,8 @@ fn check_reached(
 ) -> Result<(), CliError> {
     match client.call_until::<IgnoredAny>(&has_reached(&spec.selection, handled), deadline) {
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
-            // An older node refuses this kind of read too, which says nothing about its revision.
+            // A node of version 0.1 refuses the read level `seen` with the same error. From such a
+            // node, the error does not mean that the cluster lacks the revision.
             let hello =
                 client.call_until(&Request::Hello, deadline).ok().and_then(|reply| reply.result);
             let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
@@ -129,7 +131,8 @@ fn check_reached(
     }
 }
 
-/// Returns the key or prefix to watch, and the exact span if that needs a `watch_range` request.
+/// Returns the key or prefix that covers the keys to watch. With `--start`, `--end` or `--binary`,
+/// it also returns the exact range, for a `watch_range` request.
 fn watched_keys(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
     let WatchArgs { key, bounds, binary, .. } = watch;
     let span = match key.as_deref() {
@@ -145,12 +148,14 @@ fn watched_keys(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError
 /// What to watch. The request is built from this, for the first node and for any later one.
 struct WatchRequestSpec {
     selection: Selection,
-    /// The exact range within `selection`, if the watch needs a `watch_range` request.
+    /// The exact keys to watch, if `--start`, `--end` or `--binary` is given. The watch then uses a
+    /// `watch_range` request.
     span: Option<Span>,
     previous: bool,
     only: Option<Vec<EventKind>>,
     requires_quorum: bool,
-    /// The hint for starting over if the history has been compacted.
+    /// The error hint that tells the user how to start the watch afresh if it can't be resumed, as
+    /// after a compaction.
     start_over_hint: String,
 }
 
@@ -171,8 +176,8 @@ impl WatchRequestSpec {
         }
     }
 
-    /// Builds the watch request. It asks for all kinds of changes, even with `--only`, because
-    /// detecting missed deletions requires knowing which keys existed.
+    /// Builds the watch request. `--only` is not sent to the node: the client must see all changes
+    /// to know which keys exist, so that it can detect deletions that it has missed.
     fn request(&self, from: Option<u64>) -> Request {
         if let Some(span) = self.span.clone() {
             let mut watch = WatchRange::new(span);
@@ -195,7 +200,8 @@ impl WatchRequestSpec {
 enum InitialWatchKeysOutcome {
     /// All initial keys were delivered, as of this revision.
     DeliveredAt(u64),
-    /// The watch must end: `--count` is reached, the command has failed, or a signal has arrived.
+    /// The watch must end: it has delivered `--count` changes, the user's command has failed, or a
+    /// signal has arrived.
     Over(ProcessTermination),
 }
 
@@ -259,7 +265,8 @@ impl RunningWatch<'_> {
         Ok(ProcessTermination::With(CliExitCode::DONE))
     }
 
-    /// Collects further pending changes, if the command takes them in batches.
+    /// Appends the changes that have already arrived to `batch`, up to a size limit. Does nothing
+    /// with `--deliver each`, which handles the changes one by one.
     fn gather(
         &mut self,
         mut batch: WatchChangeBatch,

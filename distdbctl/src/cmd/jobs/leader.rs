@@ -36,7 +36,8 @@ pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::trying(request(&arguments::key(&leader.name)?, None), to_output))
 }
 
-/// Runs `leader` outside a batch, where any of the nodes named with `--node` may answer.
+/// Runs `leader` as a command of its own, rather than as a line of `batch`. Unlike in `batch`, it
+/// can fail over to any of the nodes named with `--node`.
 pub(crate) fn show(
     globals: &GlobalFlags,
     leader: &LeaderArgs,
@@ -72,8 +73,8 @@ pub(crate) fn observe(
     let mut client = CliNodeClient::lasting(globals)?;
     let mut outage = OutageReporter::default();
     let first: Holder = client.call(&request(name, None))?;
-    // Without a leader, wait for one after token 0, which no holder ever has. A request without a
-    // token would be answered at once.
+    // Each request blocks until a leader succeeds the one with the fencing token `token`. If there
+    // is no leader, pass 0, which no leader ever has: a request without a token would not block.
     let mut token = first.token.unwrap_or(0);
     print(first, output)?;
     loop {

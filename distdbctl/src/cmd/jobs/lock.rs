@@ -56,7 +56,8 @@ impl LockArgs {
         self.has_no_holder() && !self.asks_for_list()
     }
 
-    /// Whether neither a command nor a lease decides how long the lock is held.
+    /// Whether `lock` was given no command to run and no `--lease`, so that it would hold the lock
+    /// until stdin ends.
     fn has_no_holder(&self) -> bool {
         self.command.is_empty() && self.line.is_none() && self.lease.is_none()
     }

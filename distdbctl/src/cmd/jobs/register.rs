@@ -133,7 +133,7 @@ pub(crate) fn register(
     if let Ok(service) = &mut service {
         draining.supervise(service, signals, output);
     }
-    // The entry is removed as soon as the command has ended, even if its descendants still run.
+    // Unregister the service as soon as its command has ended, even if its descendants still run.
     let _ = sender.send(ServiceEvent::Ended);
     drop(checking);
     let end = service.map(|mut service| service.wait_for_end(signals));
@@ -153,7 +153,8 @@ fn identify(
     let first = nodes.iter().find(|node| !node.is_empty());
     if !args.start_anyway {
         let hello: Hello = client.call(&Request::Hello)?;
-        // With several nodes, use the first name: the node that answers may be on another machine.
+        // The instance name defaults to the node's name. With several `--node` flags, use the
+        // first, because the node that answered may be a fallback on another machine.
         let named = args.instance.as_ref().or(first.filter(|_| nodes.len() > 1));
         return Ok((named.cloned().unwrap_or_else(|| hello.node.to_string()), Some(hello)));
     }
@@ -164,7 +165,8 @@ fn identify(
         Err(error) if client.may_pass(&error, Patience::Lasting) => None,
         Err(error) => return Err(error),
     };
-    // Ignore the daemon's node name, so that the key is the same whether or not the daemon was up.
+    // With `--start-anyway`, the default instance name must not depend on whether the daemon
+    // answered. So use `--node` or the host name, never the name in the daemon's reply.
     let host = || nix::unistd::gethostname().unwrap_or_default().display().to_string();
     Ok((args.instance.as_ref().or(first).cloned().unwrap_or_else(host), hello))
 }

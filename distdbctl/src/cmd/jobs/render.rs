@@ -70,9 +70,9 @@ struct RenderLoop<'a> {
     /// The `hello` of the first node that answered. It is kept so that the template's `node`
     /// variable stays the same after a failover.
     hello: Option<Hello>,
-    /// `true` until the first pass has completed.
+    /// `true` until `render` has completed its first attempt to update the output file.
     is_first: bool,
-    /// When to retry a failed pass, and the current backoff.
+    /// After a failed update of the output file: when to retry, and the current backoff.
     retry: Option<(Instant, Duration)>,
     /// The last printed warning, kept so that it is not repeated.
     last_warning: Option<String>,
@@ -109,8 +109,9 @@ impl RenderLoop<'_> {
                 }
             }
             let is_restored = self.target.restore(self.source.mode(), output);
-            // The start of the watches normally triggers the first pass. Without a majority they
-            // may never start, so a first pass that may read stale keys does not wait for them.
+            // The first render normally waits until the watches have started, which needs a
+            // majority of the cluster. If the user allows a stale first read, render at once
+            // instead.
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now())
                 || self.is_first && self.args.first_read.may_be_stale();
             if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {
@@ -137,8 +138,8 @@ impl RenderLoop<'_> {
         Ok(cause)
     }
 
-    /// Brings the output file up to date, or prints why it can't. Returns an error only if retrying
-    /// would not help.
+    /// Renders the template and updates the output file, or prints why it can't. Returns an error
+    /// only if retrying would not help.
     fn pass(&mut self, output: &mut CliOutputStreams) -> Result<(), CliError> {
         let pause =
             self.retry.take().map_or(RETRY_PAUSES.0, |(_, pause)| RETRY_PAUSES.1.min(pause * 2));
@@ -184,8 +185,8 @@ impl RenderLoop<'_> {
         filled
     }
 
-    /// Checks, writes and reloads the output file. Returns a warning if that failed but may succeed
-    /// later.
+    /// Runs `--check` on the rendered `text`, writes the output file, and runs `--reload`. Returns
+    /// a warning if one of these steps failed, but may succeed on a retry.
     fn deliver(
         &mut self,
         text: Vec<u8>,

@@ -44,8 +44,9 @@ impl ImportDocumentSplitter {
         !self.input.buffer().is_empty()
     }
 
-    /// Reads on, blocking at most once. A truncated last document is returned too, so that its
-    /// parser reports the error.
+    /// Reads more input, blocking at most once, and returns the next document if it is now
+    /// complete. If the input ends inside a document, that part is returned, so that the parser
+    /// reports it.
     pub(super) fn next(&mut self) -> Result<DocumentSplitOutcome, CliError> {
         let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
         if text.is_empty() {

@@ -18,19 +18,20 @@ use crate::formats::json_object::{self, OrderedJsonObject};
 use crate::formats::tree;
 use crate::term::error::CliError;
 
-/// Turns documents into entries, and remembers what earlier documents have shown about the format.
+/// Turns each document of the input of `import` (a JSON value or a .env file) into the keys and
+/// values to store. It remembers what earlier documents have shown about the input's format.
 pub(super) struct ImportDocumentReader {
     from: Option<ImportFormat>,
     entries: ImportEntries,
     documents: u64,
-    /// The line of an object that is assumed to be flat (each field is a key). Its entries are held
-    /// back until the end of the input confirms that it is the only document.
+    /// The input line of a JSON object that is read as a plain map from keys to values. Such an
+    /// object must be the whole input, so its keys are not imported until the input has ended.
     flat_line: Option<u64>,
-    /// Whether the records that look like etcd's or Consul's are in base64. The first record that
-    /// shows this decides for all.
+    /// Whether the input's entries that look like etcd's or Consul's are base64-encoded. The first
+    /// entry that gives evidence decides for the whole input; until then, this is `None`.
     is_encoded: Option<bool>,
-    /// Whether an earlier record did not look like base64. After that, a plain record that happens
-    /// to look like base64 gets no warning.
+    /// Whether an earlier entry of the input did not look like base64. If so, `import` no longer
+    /// warns about values that happen to look like base64.
     has_had_text: bool,
     /// The number of lines read from an export whose end marker has not been seen yet.
     unterminated_lines: u64,
@@ -67,7 +68,8 @@ impl ImportDocumentReader {
         }
     }
 
-    /// Handles the end of the input, which releases the entries of a flat object.
+    /// Handles the end of the input. A JSON object that maps keys to values is accepted only as the
+    /// whole input, so its keys were held back, and can be imported now.
     pub(super) fn finish(&mut self) {
         self.flat_line = None;
     }
@@ -171,8 +173,8 @@ impl ImportDocumentReader {
             (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
             (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
             (None, ImportRecordDialect::Consul) if is_in_array => {
-                // Until one value has decoded to text, the values may all be plain rather than
-                // base64.
+                // Consul encodes values in base64, but this array may only resemble its output.
+                // Decoding is a guess until some value has decoded to readable text.
                 let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);

@@ -61,8 +61,8 @@ impl<'a> ImportRecord<'a> {
         Self { object, line }
     }
 
-    /// Returns the dialect that the field names suggest. The values may still rule that dialect
-    /// out.
+    /// Guesses from the field names whether etcd, Consul or distdb wrote this JSON object. The
+    /// caller must still check that the values fit the guess.
     pub(super) fn shape(&self) -> ImportRecordDialect {
         let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
         if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
@@ -77,8 +77,9 @@ impl<'a> ImportRecord<'a> {
         }
     }
 
-    /// Returns whether the record, whose fields suggest `shape`, is in base64, or `None` if that
-    /// makes no difference. Fails if the record is ambiguous.
+    /// Returns whether this JSON object's data is base64-encoded, given that its field names
+    /// suggest the format `shape`. Returns `None` if decoding makes no difference, as for an empty
+    /// value. Fails if the data could be either base64 or plain text.
     pub(super) fn is_encoded(&self, shape: ImportRecordDialect) -> Result<Option<bool>, CliError> {
         let key = self.object.get("key").and_then(decoded);
         let value = self.object.get("value");
@@ -141,8 +142,8 @@ impl<'a> ImportRecord<'a> {
         Ok(key)
     }
 
-    /// Whether the value looks like base64-encoded text, as in an entry of etcd or Consul from
-    /// which jq has removed the identifying fields.
+    /// Whether the field `value` looks like base64-encoded text. That happens if the user has
+    /// filtered etcd's or Consul's output with jq, removing the fields that identify the format.
     pub(super) fn looks_encoded(&self) -> bool {
         let is_listed = self.is_set("version") && !self.is_base64("key");
         !self.is_exported() && !is_listed && self.is_base64("value")

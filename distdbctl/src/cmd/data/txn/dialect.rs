@@ -18,8 +18,8 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiag
     if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
     }
-    // For compatibility, a text that is valid with `#` as an ordinary word, such as
-    // `list # ; get a`, is not read as having a comment.
+    // For compatibility with older scripts, first try to parse the text with `#` as an ordinary
+    // word rather than the start of a comment. So `list # ; get a` lists the prefix `#`.
     let mut plain = TxnParser::new(text);
     plain.words.resume(text, 0, TxnDialect::Uncommented);
     if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
@@ -92,7 +92,8 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
     if line_ends > usize::from(!is_all_else) {
         return Err(parser.words.diagnostic_at(between, what));
     }
-    // Only warn: scripts written for earlier releases may begin with two empty lines.
+    // After two leading empty lines, etcdctl would read all operations as the else branch. Warn
+    // instead of failing, because scripts written for earlier distdb releases may begin like that.
     if is_all_else && !has_semicolon {
         parser.words.warn(between, what.to_owned());
     }

@@ -35,7 +35,8 @@ use common::value::Value;
 
 use super::lexer::{TxnDiagnostic, TxnDialect, TxnLexer, TxnWord};
 
-/// The keywords that, at the start of a line, never count as an argument of the previous operation.
+/// The keywords that begin a new part of a transaction if they start a line. There, they are never
+/// read as an argument of the operation on the previous line.
 const KEYWORDS: [&str; 10] =
     ["put", "get", "delete", "del", "list", "ls", "incr", "then", "else", "end"];
 
@@ -55,21 +56,22 @@ pub(super) struct TxnParser<'a> {
     pub(super) words: TxnLexer<'a>,
     /// The transaction being built. While a nested transaction is parsed, this is the nested one.
     transaction: Transaction,
-    /// Whether the text gives a range by its start or end key, which requires a general
-    /// transaction.
+    /// Whether the transaction gives a range by its start or end key. It must then be sent as a
+    /// `transact` request, because the simpler `txn` request has no such ranges.
     has_bounds: bool,
     /// How many transactions enclose the one that is being parsed.
     depth: usize,
     separators: TxnOpSeparators,
-    /// Whether the verb of the current operation has upper-case letters. If so, upper-case keywords
-    /// are recognized where an argument could stand, too.
+    /// Whether the current operation's name has upper-case letters, as in `LIST`. If so, a
+    /// following upper-case word such as `END` is read as a keyword rather than as an argument.
     is_verb_uppercase: bool,
 }
 
 /// How the operations of a text are separated. This helps to tell distdb's form from etcdctl's.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TxnOpSeparators {
-    /// The largest number of line endings between two operations that have no `;` between them.
+    /// The most line breaks seen between two consecutive operations that no `;` separates. Two or
+    /// more mean an empty line, which in etcdctl's syntax would end a branch.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
 }
@@ -158,8 +160,8 @@ impl<'a> TxnParser<'a> {
     }
 
     fn request(&self) -> Result<Request, Failure> {
-        // A nested transaction is checked against the limits of a general transaction (`transact`),
-        // because the outer one is sent as such.
+        // A transaction with nesting is sent as a `transact` request instead of `txn`, so the
+        // limits of `transact` apply to the nested part too.
         txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
     }
 
@@ -379,7 +381,8 @@ impl<'a> TxnParser<'a> {
         {
             return false;
         }
-        // `END` is a keyword after `LIST`, but a prefix after `list`.
+        // An upper-case keyword is recognized here only if the operation's name has upper case too:
+        // `LIST END` ends the transaction, but `list END` lists the prefix `END`.
         let is_uppercase_keyword = self.is_verb_uppercase && self.words.is_at(&["else", "end"]);
         let is_over =
             self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_uppercase_keyword;
@@ -396,7 +399,8 @@ impl<'a> TxnParser<'a> {
     /// taken in its place.
     fn argument(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.words.next_required();
-        // After a lower-case `put`, an upper-case `GET` is a value rather than a keyword.
+        // A keyword at the start of a line means that the argument is missing. But if the
+        // operation's name is in lower case (`put`), an upper-case word (`GET`) is an argument.
         let word = self.words.bare(start);
         if (self.is_verb_uppercase || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));

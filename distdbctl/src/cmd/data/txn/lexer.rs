@@ -34,7 +34,7 @@ pub(super) struct TxnWord<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TxnDialect {
     Own,
-    /// distdb's form, but `#` is an ordinary word.
+    /// distdb's own transaction syntax, except that `#` is an ordinary word and starts no comment.
     Uncommented,
     /// A condition in etcdctl's form: double quotes have the escapes of Go.
     EtcdCondition,
@@ -50,7 +50,8 @@ pub(super) struct TxnLexer<'a> {
     /// The offset after the last word that was taken.
     at: usize,
     dialect: TxnDialect,
-    /// Whether a line outside quotes is known to end with CRLF.
+    /// Whether the text is known to use CRLF line endings, from a line break outside quotes. If so,
+    /// CRLF inside quoted words is converted to LF.
     has_crlf: bool,
     warnings: Vec<TxnDiagnostic>,
 }
@@ -74,7 +75,8 @@ impl<'a> TxnLexer<'a> {
         }
     }
 
-    /// Continues at the offset `start` of `text`, which replaces the lexer's text, in `dialect`.
+    /// Switches the lexer to `text`, which it then reads from the byte offset `start`, with the
+    /// syntax rules of `dialect`.
     pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: TxnDialect) {
         self.text = text;
         self.at = start;

@@ -18,8 +18,8 @@ use common::ops::transaction::{Assign, DEPTH_MAX, Step};
 use super::{TxnDiagnostic, TxnDialect, TxnParser, TxnWord};
 
 impl TxnParser<'_> {
-    /// Parses the next operation if it is `touch` or a nested transaction. For any other operation,
-    /// it only notes the verb's letter case, and returns `None`.
+    /// Parses the next operation if it is `touch` or a nested `if`. For any other operation,
+    /// consumes nothing and returns `None`. In both cases, it updates `is_verb_uppercase`.
     pub(super) fn general_op(&mut self) -> Result<Option<Step>, TxnDiagnostic> {
         let (verb, _) = self.words.look_ahead();
         self.is_verb_uppercase = verb.contains(char::is_uppercase);
@@ -67,7 +67,8 @@ impl TxnParser<'_> {
         }
         self.words.take("=");
         let word = self.argument("a key")?;
-        // If a shell variable was empty, the next keyword would become the bound of a deletion.
+        // Refuse an unquoted keyword as the flag's value. If a script's variable is empty, `delete
+        // --start $KEY end` would otherwise delete all keys from `end` on.
         if ["if", "then", "else", "end"]
             .iter()
             .any(|keyword| word.typed.eq_ignore_ascii_case(keyword))
@@ -78,7 +79,8 @@ impl TxnParser<'_> {
         self.bound_of(&word).map(Some)
     }
 
-    /// In etcdctl's form, a second key or `--from-key` makes a key the start of a range.
+    /// Parses the rest of a key range that starts at `first`, in etcdctl's syntax: an end key, or
+    /// `--from-key` for no end. Returns `None` if no range is given in that way.
     pub(super) fn etcd_range(
         &mut self,
         first: &TxnWord<'_>,

@@ -42,7 +42,8 @@ pub(super) fn answer(
     let operation = txn::general(request).expect("only valid transactions are sent");
     add_lines(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
-    // For compatibility, a truncated list in a simple `txn` still exits with success.
+    // A truncated list in the results makes the command fail, but only for a `transact` request.
+    // For compatibility, the simpler `txn` request still exits with success.
     let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
     if is_etcdctl_syntax && !done.succeeded {
         warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());

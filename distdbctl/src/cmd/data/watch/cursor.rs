@@ -38,7 +38,8 @@ struct StoredWatchCursor {
     cluster: String,
     /// All changes up to and including this revision have been handled.
     revision: u64,
-    /// If the next revision has been handled in part, the last key of it that was handled.
+    /// The last key that was handled in revision `revision + 1`, if the watch stopped in the middle
+    /// of that revision's changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last: Option<Key>,
 }
@@ -90,7 +91,8 @@ impl WatchCursorFile {
         (!self.is_new).then_some(self.stored.revision)
     }
 
-    /// Returns the last handled key of the revision after `position`, if that was handled in part.
+    /// If the watch stopped in the middle of one revision's changes, returns the last key that it
+    /// handled there. That revision is the one after [`Self::position`].
     pub(super) fn last(&self) -> Option<&Key> {
         self.stored.last.as_ref()
     }

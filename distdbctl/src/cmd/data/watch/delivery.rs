@@ -20,16 +20,18 @@ use crate::term::output::CliOutputStreams;
 /// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
-/// A longer pause would delay recovery once the cause is fixed.
+/// The longest pause before `watch` reruns a failed command. It is short, so that the watch
+/// recovers soon after the cause is fixed.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Changes that are delivered together: those of one revision, or of several pending revisions.
 #[derive(Debug, Clone)]
 pub(super) struct WatchChangeBatch {
     pub(super) events: Vec<WatchEvent>,
-    /// The last revision whose changes are completely included.
+    /// This batch and the earlier ones contain all changes up to and including this revision.
     revision: u64,
-    /// If the revision after `revision` is included in part, the last of its keys that is included.
+    /// If the batch ends in the middle of the changes of `revision + 1`: the last key that it has
+    /// from that revision.
     last: Option<Key>,
 }
 
@@ -43,7 +45,8 @@ impl WatchChangeBatch {
         self.revision = revision;
     }
 
-    /// Keeps the first `count` changes, and adjusts the position to match.
+    /// Keeps only the first `count` changes, and moves `revision` and `last` back, so that a watch
+    /// that resumes from this batch delivers the dropped changes.
     fn truncate(&mut self, count: usize) {
         let left = self.events.iter().skip(count).map(|event| event.revision.saturating_sub(1));
         self.revision = left.chain([self.revision]).min().expect("there is the last");
@@ -56,8 +59,9 @@ impl WatchChangeBatch {
 /// The result of delivering a batch: how far it was handled, and whether the watch ends.
 #[derive(Debug)]
 pub(super) struct WatchDeliveryOutcome {
-    /// The new position for the cursor: the last completely handled revision, and the last handled
-    /// key of the next one. `None` leaves the cursor unchanged.
+    /// The position to save in the `--cursor` file; `None` leaves the file unchanged. It consists
+    /// of the last completely handled revision and, if the following revision was handled in part,
+    /// the last key handled there.
     pub(super) handled: Option<(u64, Option<Key>)>,
     /// How the process ends, if the watch stops after this batch.
     pub(super) end: Option<ProcessTermination>,
@@ -68,8 +72,9 @@ pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
     runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
-    /// Whether batches are delivered completely even beyond `--count`. This is set for the initial
-    /// keys, within which a cursor can't record a position.
+    /// Whether to deliver each batch completely, even beyond `--count`. This is set while
+    /// `--initial` delivers the existing keys, because a cursor file can't record a position among
+    /// them.
     pub(super) is_indivisible: bool,
 }
 
@@ -113,7 +118,8 @@ impl<'a> WatchChangeConsumer<'a> {
                 if !is_all {
                     delivered.truncate(handled);
                 }
-                // A cursor can't record that only some of the initial keys were handled.
+                // Save progress within a batch, except among the existing keys of `--initial`: the
+                // cursor file can't record that only some of those were handled.
                 let is_noted = is_all || handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
@@ -130,7 +136,8 @@ impl<'a> WatchChangeConsumer<'a> {
 /// The decision to end the watch, after a run of the user's command.
 struct StopWatchDelivery {
     end: ProcessTermination,
-    /// Whether the change was handled before stopping.
+    /// Whether the change for which the user's command ran counts as handled, so that a resumed
+    /// watch does not deliver it again.
     is_handled: bool,
 }
 
@@ -165,8 +172,8 @@ impl WatchCommandRunner<'_> {
             let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
                 continue;
             };
-            // With `--deliver latest`, only the changes before the revision of the next unhandled
-            // one count as handled.
+            // Find the revision of the first unhandled change. `--deliver latest` skips superseded
+            // changes, so there only the changes of earlier revisions count as handled.
             let next = if is_handled {
                 events.peek().map(|(_, next)| next.revision)
             } else {
@@ -176,8 +183,8 @@ impl WatchCommandRunner<'_> {
                 (_, None) => all,
                 (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
-                    // Search linearly: the other modes count their own revisions, so the list may
-                    // be unsorted.
+                    // Binary search would be wrong: each replication mode counts its own revisions,
+                    // so `revisions` may be unsorted.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
                 }
             };
@@ -298,8 +305,8 @@ impl PrintableAnswer for WatchEvent {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
         let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
-        // The previous value is always the fourth cell, so a missing value becomes an empty third
-        // one.
+        // The columns are kind, key, value and previous value. If there is only a previous value,
+        // as after a deletion, print an empty value so that the columns stay in place.
         let value = value.or(previous.as_ref().map(|_| Vec::new()));
         Ok(TextOutput::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))
     }

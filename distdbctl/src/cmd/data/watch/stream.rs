@@ -58,8 +58,8 @@ impl ResumingWatch {
         self.watches.resume(0).expect("it has begun")
     }
 
-    /// Skips the changes of the first revision up to the key `last`, which an earlier run has
-    /// handled.
+    /// Resumes in the middle of a revision: skips the changes of the watch's first revision up to
+    /// the key `last`, because an earlier run of `watch` has handled them.
     pub(super) fn pass_over(&mut self, last: Option<Key>) {
         if let Some(last) = last {
             self.watches.pass_over(0, last);
@@ -144,8 +144,9 @@ impl ResumingWatch {
     }
 }
 
-/// Returns the note that a watch continues with the current values in the modes `state`, which keep
-/// no history. Returns `None` if there are no such modes.
+/// Returns the end of a message which says that the watch delivers each key's current value, not
+/// its past changes. `state` lists the replication modes for which that happens, as they keep no
+/// history. Returns `None` if the list is empty.
 pub(super) fn current_values_note(state: &[Mode]) -> Option<String> {
     let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
     let what = "with the current value of each key: no history is kept in";

@@ -107,7 +107,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long `exec` waits at exit for its report key to be deleted. The key also expires by itself.
+/// How long an exiting `exec --rollout` waits for the deletion of the key in which it reports its
+/// health. If the wait is too short, that key expires with its lease.
 const UNLIST_MAX: Duration = Duration::from_millis(500);
 
 /// The interval at which `exec` polls, at exit, whether its background threads have ended.
@@ -192,7 +193,8 @@ struct RolloutDriver<'a> {
     /// The error of the last restart, if the command could not be started.
     start_error: Option<CliError>,
     check: Option<RunningCheck>,
-    /// Events that resulted immediately from an action. The machine gets them before all others.
+    /// The immediate results of the state machine's actions, such as the outcome of a restart. They
+    /// are fed to the state machine before any other event.
     outcomes: VecDeque<RolloutEvent>,
     requests: SyncSender<StoreRequest>,
     replies: Receiver<RolloutEvent>,

@@ -63,7 +63,8 @@ pub(super) fn acquire(
     Ok(CliExitCode::of_code(Some(flags.conflict_exit_code.into())))
 }
 
-/// The error for a lease that may hold the lock, or wait for it, after this command has exited.
+/// Builds the error for when `lock --lease` exits without knowing its outcome: `lease` may hold the
+/// lock, or may still be queued for it.
 fn unknown_outcome(cause: &CliError, lease: LeaseId) -> CliError {
     let message = format!("lease {lease} may hold the lock, or still wait for it: {cause}");
     let hint =
@@ -113,8 +114,9 @@ impl LockWaiter<'_> {
         let mut was_overdue = false;
         loop {
             if self.held_lease.turn().is_err() {
-                // A keep-alive also fails if it is denied, although the lease and its claim still
-                // exist. Renew again to learn the cause.
+                // A failed keep-alive does not prove that the lease has ended: it may only have
+                // been denied, leaving the lease queued for the lock. Renew again to learn the
+                // cause.
                 self.renew().map_err(leaving_claim)?;
             }
             if reconnects != self.held_lease.reconnects() {
@@ -152,8 +154,8 @@ impl LockWaiter<'_> {
         let now = Clock::Boot.now();
         let request = self.spec.claim(self.held_lease.id, self.no_wait);
         let client_id = u128::from(raw::random()) << 64 | u128::from(raw::random());
-        // A deadline is needed even with `no_wait`: if an earlier run has left a claim in the
-        // queue, the node waits for that claim.
+        // With `no_wait`, the node usually answers at once. But it blocks if an earlier run has
+        // left this lease queued for the lock, so a deadline is still needed.
         let decide_by = self.no_wait.then(|| now + client.timeout());
         WithdrawableClaim::new(now, request, client_id, decide_by, client.policy())
     }
@@ -170,9 +172,9 @@ impl LockWaiter<'_> {
         Ok(())
     }
 
-    /// Fails if an exclusive lock was requested, but the lock has several holders. A repeated claim
-    /// keeps the sharing mode of the first one, which no reply shows, so the token may come from an
-    /// earlier run with `--shared` or `--slots`.
+    /// Fails if the user asked for an exclusive lock, but the lock now has several holders. That
+    /// happens if an earlier run locked it on the same lease with `--shared` or `--slots`. The node
+    /// then returns the earlier token, and its reply does not show that the lock is shared.
     fn check_exclusive(&self) -> Result<(), CliError> {
         let LockSpec { name, sharing, .. } = self.spec;
         if *sharing != Sharing::Exclusive {
@@ -202,8 +204,8 @@ impl LockWaiter<'_> {
     }
 }
 
-/// Marks `error` as `applied: unknown`, because the claim remains, unless the error says that the
-/// lease has ended.
+/// Marks `error` as `applied: unknown`, because the lease may still hold or wait for the lock. An
+/// error that says that the lease has ended is returned unchanged.
 fn leaving_claim(error: CliError) -> CliError {
     if error.is_lease_over() { error } else { error.applied(Applied::Unknown) }
 }

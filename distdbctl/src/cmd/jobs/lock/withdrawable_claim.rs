@@ -27,9 +27,10 @@ use serde::Deserialize;
 const LOCK_ID: Id = Id::Unsigned(1);
 const CANCEL_ID: Id = Id::Unsigned(2);
 
-/// The time between an attempt and its `cancel`, and between two `cancel`s. The node needs this
-/// time to pass the attempt to the leader. If the attempt is cancelled earlier, the node just drops
-/// it, and its reply says nothing about earlier attempts.
+/// How long to wait after sending a `lock` request before sending `cancel` for it, and between two
+/// `cancel`s. The node needs this time to forward the request to the leader. If `cancel` comes
+/// earlier, the node just drops the request, and its reply doesn't tell whether an earlier attempt
+/// got the lock.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// While a claim is being withdrawn, the client switches to another node, if it has one, after this
@@ -43,23 +44,26 @@ pub(super) enum ClaimDecision {
     Granted(u64),
     /// The lock is taken, and the lease is not in its queue.
     Busy,
-    /// The claim no longer exists: its lease has ended, or another request has withdrawn it.
+    /// The lease neither holds nor waits for the lock any more: it has ended, or another request
+    /// has removed it from the lock's queue.
     Ended,
 }
 
-/// A state machine that repeats a `lock` request until the cluster decides it. Its only event is
-/// that decision.
+/// A state machine that retries a `lock` request until the cluster grants or refuses the lock, and
+/// then outputs that decision. The caller can withdraw the request while it waits.
 ///
-/// Invariant: an error says `applied: unknown` if any attempt may have reached the log.
+/// Invariant: an error says `applied: unknown` if any attempt may have reached the Raft log.
 #[derive(Debug)]
 pub(super) struct WithdrawableClaim {
     request: Request,
     request_id: RequestTag,
     policy: Policy,
     attempt: ClaimAttempt,
-    /// Whether an attempt before the current one may have reached the log.
+    /// Whether an earlier attempt of this `lock` request may have reached the Raft log, so that the
+    /// lease may already hold or wait for the lock.
     may_be_queued: bool,
-    /// Set once the claim is given up: when to stop waiting for the decision.
+    /// `Some` once the caller has given up on the lock: the deadline for the cluster to confirm the
+    /// withdrawal, or to report that the lock was granted first.
     decide_by: Option<Time>,
     outputs: VecDeque<Output<ClaimDecision>>,
 }
@@ -71,15 +75,16 @@ enum ClaimAttempt {
     Cancelling { cancel_at: Time, leave_at: Option<Time> },
 }
 
-/// The part of a reply that tells the answers to `lock` and `cancel` apart.
+/// The `id` field of a reply, which shows whether it answers the `lock` or the `cancel` request.
 #[derive(Deserialize)]
 struct ReplyId {
     id: Option<Id>,
 }
 
 impl WithdrawableClaim {
-    /// Creates a claim. `client` becomes part of the request id, and must be random. With
-    /// `decide_by`, the claim is withdrawn unless it is granted at once.
+    /// Creates the state machine for the `lock` request `request`. `client` becomes part of the
+    /// request id, and must be random. If `decide_by` is given, the request is withdrawn unless it
+    /// is granted at once, and the cluster must answer by that time.
     pub(super) fn new(
         now: Time,
         request: Request,
@@ -102,7 +107,8 @@ impl WithdrawableClaim {
         self.decide_by.is_some()
     }
 
-    /// Withdraws the claim unless it is granted, and waits at most `limit` for the decision.
+    /// Stops waiting for the lock: withdraws the request, unless the lock is already granted. The
+    /// cluster gets at most `limit` to say which of the two has happened.
     pub(super) fn give_up(&mut self, now: Time, limit: Duration) {
         self.decide_by = Some(if self.may_exist() { now + limit } else { now });
         if matches!(self.attempt, ClaimAttempt::Waiting) {
@@ -117,7 +123,8 @@ impl WithdrawableClaim {
         self.attempt = ClaimAttempt::Due { at: now };
     }
 
-    /// Whether this or an earlier attempt may have reached the log.
+    /// Whether any attempt of this `lock` request, including the current one, may have reached the
+    /// Raft log.
     fn may_exist(&self) -> bool {
         self.may_be_queued || !matches!(self.attempt, ClaimAttempt::Due { .. })
     }
@@ -145,8 +152,8 @@ impl WithdrawableClaim {
             return Err(error.with_applied(applied));
         }
         if !self.may_be_queued {
-            // Use a new request id: the cluster remembers the refusal under the old one, and would
-            // only repeat it.
+            // Retry under a new request id. The cluster deduplicates by id, so under the old id it
+            // would only repeat the error.
             self.request_id.seq += 1;
         }
         self.attempt = ClaimAttempt::Due { at: now + self.policy.pause_after(now, &error) };
@@ -219,7 +226,8 @@ impl Machine for WithdrawableClaim {
         let next_step_at = match self.attempt {
             ClaimAttempt::Due { at } => Some(at),
             ClaimAttempt::Waiting => None,
-            // The next `cancel` is always due soon, so `leave_at` needs no timer of its own.
+            // The deadline for switching nodes (`leave_at`) needs no timer of its own, because the
+            // state machine wakes often enough to repeat its `cancel`.
             ClaimAttempt::Cancelling { cancel_at, .. } => Some(cancel_at),
         };
         next_step_at.into_iter().chain(self.decide_by).min()

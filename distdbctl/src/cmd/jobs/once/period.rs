@@ -7,35 +7,41 @@
 
 use std::time::{Duration, SystemTime};
 
-/// The start times of the last successful and the last attempted period, as stored in the cluster.
+/// When `once` last ran a job, as stored in the cluster. Each time is the start of the `--per`
+/// period that the run belongs to.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastRunPeriods {
-    /// The last period with a successful run.
+    /// The start of the last `--per` period in which the job succeeded.
     pub(super) done: Option<SystemTime>,
-    /// The last period in which the command was started.
+    /// The start of the last `--per` period in which the job was started, successfully or not.
     pub(super) tried: Option<SystemTime>,
 }
 
 impl LastRunPeriods {
-    /// Returns the start of the period for which a run that begins `now` counts, or `None` if the
-    /// job has already succeeded in it. `called` is when `once` started, before it waited for the
-    /// lock.
+    /// Decides whether `once` must run the job `now`. Returns the start of the period, of length
+    /// `per`, that the run belongs to, or `None` if the job has already succeeded in that period.
+    ///
+    /// `called` is when this `once` process started, before it waited for the lock.
     pub(super) fn due(
         &self,
         per: Duration,
         called: SystemTime,
         now: SystemTime,
     ) -> Option<SystemTime> {
-        // A run covers only 90% of its period, because the next timer may fire a little early. A
-        // start far in the future comes from a wrong clock, and must not block the job until then.
+        // A successful run suppresses further runs for only 90% of the period, because the timer
+        // for the next period may fire a little early.
+        //
+        // Ignore a stored start that lies far in the future. It comes from a wrong clock, and would
+        // block the job until then.
         let covered_span = per.mul_f64(0.9);
         let covers =
             |start: &SystemTime| called < *start + covered_span && *start < now + covered_span;
         if self.done.as_ref().is_some_and(covers) {
             return None;
         }
-        // A retry joins the failed period only during its first 70%. After a later success, the
-        // period would be almost over, and the next machine would repeat the job at once.
+        // A retry belongs to the period of the failed run only in that period's first 70%. A later
+        // retry starts a new period. Otherwise it would succeed just before the period ends, and
+        // the next machine would repeat the job at once.
         let is_retry = |start: &SystemTime| covers(start) && called < *start + per.mul_f64(0.7);
         let start = self.tried.filter(is_retry).unwrap_or(called);
         // Skip the periods that passed while waiting for the lock, instead of running once for

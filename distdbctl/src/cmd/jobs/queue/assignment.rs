@@ -15,22 +15,24 @@ use crate::cmd::jobs::queue::{QueueKeys, free_items};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 
-/// A snapshot of a queue's free items, and of the workers that wait for them. Each list has the
-/// oldest first.
+/// A snapshot of a work queue: the items that no worker has taken, and the workers that wait for an
+/// item. Each list has the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct QueueItemsAndWaiters {
-    /// The keys of the oldest free items: at most one more than there are tickets and idle workers.
+    /// The keys of the oldest items that no worker has taken. Only enough are read to give one to
+    /// each waiting worker (`tickets` and `idle_workers`), plus one more.
     pub(super) free: Vec<Key>,
     pub(super) tickets: Vec<Key>,
     /// The keys of the idle workers.
     pub(super) idle_workers: Vec<Key>,
-    /// The revision of the snapshot; `None` outside raft mode.
+    /// The revision at which the queue was read; `None` if the queue's keys are not in raft mode.
     pub(super) revision: Option<u64>,
 }
 
 impl QueueItemsAndWaiters {
     pub(super) fn read(client: &mut CliNodeClient, queue: &QueueKeys) -> Result<Self, CliError> {
-        // One range covers the tickets (`ready/`) and the idle workers (`sleep/`).
+        // Read the workers that are about to claim an item (`ready/`) and the idle ones (`sleep/`)
+        // in one request. The two folders are adjacent, and `taken/` sorts right after them.
         let start = Some(queue.range("ready/").prefix);
         let end = Some(queue.range("taken/").prefix);
         let range = Range { start, end, keys_only: true, ..queue.range("") };
@@ -50,8 +52,9 @@ impl QueueItemsAndWaiters {
         Ok(Self { free, tickets: part("ready/"), idle_workers: part("sleep/"), revision })
     }
 
-    /// Returns the oldest item with the fewest attempts, choosing among `assigned` and the free
-    /// items that are not assigned to any ticket.
+    /// Returns the queue item that has been tried least often, preferring the oldest. The
+    /// candidates are this worker's `assigned` item, and the free items that are assigned to no
+    /// worker.
     pub(super) fn least_tried(
         &self,
         client: &mut CliNodeClient,
@@ -59,7 +62,8 @@ impl QueueItemsAndWaiters {
         assigned: &Key,
     ) -> Result<Key, CliError> {
         let tries = queue.values(client, "tries/")?;
-        // Reading this many items is enough to include one that was never tried, if there is any.
+        // At most `tries.len()` items were tried before, and `tickets.len()` are assigned to
+        // workers. One more item therefore includes an untried, unassigned one, if there is any.
         let wanted = tries.len() + self.tickets.len() + 1;
         let free = free_items::oldest(client, queue, self.revision, wanted)?;
         let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|count| count.parse().ok());
@@ -68,7 +72,8 @@ impl QueueItemsAndWaiters {
         Ok(least.unwrap_or(assigned).clone())
     }
 
-    /// Returns the free items that are not assigned to any worker's ticket.
+    /// Returns the free items that no worker is about to claim. The oldest free items are assigned
+    /// to the workers in `tickets`, one each.
     pub(super) fn unassigned_items(&self) -> &[Key] {
         self.free.get(self.tickets.len()..).unwrap_or_default()
     }

@@ -11,8 +11,8 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
-/// A queue counts as busy if its events exceed this many bytes in a [`PERIOD`], as those of about
-/// 20 small items do. Reading a busy queue now and then costs less than following its events.
+/// An idle worker stops following a queue's watch events if they exceed this many bytes in one
+/// [`PERIOD`], which is about 20 small items. At that rate, it is cheaper to poll the queue.
 const QUIET_BYTES_MAX: usize = 32 * 1024;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -20,15 +20,18 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct FollowedQueue {
     queue: QueueKeys,
     view: QueueItemsAndWaiters,
-    /// The revision at which `view` was read. Events up to this revision are already included.
+    /// The revision at which `view` was read from the cluster. Watch events up to this revision are
+    /// skipped, because `view` already reflects them.
     read_revision: u64,
     period_began: Instant,
     period_bytes: usize,
 }
 
 impl FollowedQueue {
-    /// Starts following a queue; `None` if `view` has no revision. `view` must contain all free
-    /// items, which is the case if the worker found nothing to take.
+    /// Creates a local copy of a queue from the snapshot `view`, to be updated by watch events.
+    /// Returns `None` if `view` has no revision, as outside raft mode.
+    ///
+    /// `view` must contain all free items, which is the case if the worker found nothing to take.
     pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Instant) -> Option<Self> {
         let read_revision = view.revision?;
         Some(Self { queue, view, read_revision, period_began: now, period_bytes: 0 })
@@ -38,8 +41,8 @@ impl FollowedQueue {
         &self.view
     }
 
-    /// Applies `events`, which took `bytes` on the wire. Returns `None` if the queue has become too
-    /// busy to follow.
+    /// Updates the local copy of the queue with the watch `events`, which took `bytes` on the wire.
+    /// Returns `None` if events arrive so fast that polling the queue is cheaper.
     pub(super) fn after(
         mut self,
         events: &[WatchEvent],
@@ -50,15 +53,16 @@ impl FollowedQueue {
             self.period_began = now;
             self.period_bytes = 0;
         }
-        // Cap the size, so that a single large item does not make the queue count as busy.
+        // Count at most half the limit for one batch of events, so that a single large item does
+        // not make the worker switch from watching to polling.
         self.period_bytes += bytes.min(QUIET_BYTES_MAX / 2);
         if self.period_bytes > QUIET_BYTES_MAX {
             return None;
         }
         let mut events: Vec<_> =
             events.iter().filter(|event| event.revision > self.read_revision).collect();
-        // Within a revision, apply the deletion of an item last. Otherwise the deletion of its
-        // `taken/ID` would mark the finished item as free.
+        // Finishing an item deletes `items/ID` and `taken/ID` in one revision. Deleting `taken/ID`
+        // marks the item as free in this copy, so apply the deletion of `items/ID` last.
         events.sort_by_key(|event| {
             (event.revision, event.kind != EventKind::Put && self.is_item(&event.key))
         });

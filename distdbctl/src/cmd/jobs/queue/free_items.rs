@@ -19,8 +19,9 @@ use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// A range is listed, rather than halved, if it has at most this many taken items for each free
-/// item to be found. Listing them costs as much as a few more halvings.
+/// The search for a queue's free items bisects ranges of item ids. It lists a range instead once
+/// the range has at most this many taken items for each free item to be found. Listing that many
+/// costs as much as a few more bisection steps.
 const LISTED_MAX: u64 = 48;
 
 /// Returns the keys of up to `wanted` free items, oldest first. They are read at `revision`, unless
@@ -33,8 +34,8 @@ pub(super) fn oldest(
 ) -> Result<Vec<Key>, CliError> {
     let mut search = FreeItemSearch { client, queue, revision, wanted, found: Vec::new() };
     match search.run() {
-        // Search the current state instead. Lists at different revisions can at worst cause one
-        // failed claim.
+        // The revision was compacted, so search again without a fixed revision. The lists may then
+        // be inconsistent, which at worst makes one attempt to claim an item fail.
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
             search.revision = None;
             search.found.clear();
@@ -85,9 +86,11 @@ impl FreeItemSearch<'_> {
         self.list_except(&IdRange { start: end, end: None }, &[])
     }
 
-    /// Returns the id after the last taken item, or `None` if the search by counting can't be used.
+    /// Returns the id that follows the newest item that a worker has taken; all items from there on
+    /// are free. Returns `None` if the caller must list the items instead of bisecting by key
+    /// counts.
     fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
-        // Without a fixed revision, the counts of different requests can't be compared.
+        // Bisecting compares key counts from several requests, so they must all read one revision.
         if self.revision.is_none() {
             return Ok(None);
         }
@@ -99,7 +102,7 @@ impl FreeItemSearch<'_> {
         scan.read = Some(Read::Session);
         scan.min_revision = self.revision;
         let page: Page = match self.client.call(&Request::Scan(scan)) {
-            // A daemon of version 0.2.0 doesn't support `scan`.
+            // A daemon of version 0.2.0 has no `scan`, so the caller must list the items instead.
             Err(CliError { code: CliErrorCode::Node(ErrorCode::UnknownOp), .. }) => {
                 return Ok(None);
             }
@@ -109,8 +112,8 @@ impl FreeItemSearch<'_> {
         Ok(last.map(|number| QueueKeys::id_of(number + 1)).filter(|id| id.len() == ID_DIGITS))
     }
 
-    /// Adds the free items in `ids` to `found`. Each recursive call halves the range, so the depth
-    /// is at most 40.
+    /// Searches the id range `ids` for items that no worker has taken, and adds them to `found`. It
+    /// bisects the range recursively, at most 40 levels deep.
     fn search(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<(), CliError> {
         if self.missing() == 0 || self.is_all_taken(ids, counts)? {
             return Ok(());
@@ -130,8 +133,9 @@ impl FreeItemSearch<'_> {
     }
 
     fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
-        // Equal counts can mislead: if somebody deletes only `items/ID` of a delayed item, its
-        // `taken/ID` cancels out a free item. The leftover `tries/ID` reveals that case.
+        // As many `taken/` keys as items normally means that no item is free. But if somebody has
+        // deleted `items/ID` of a delayed item by hand, its `taken/ID` hides a free item in the
+        // count. Its `tries/ID` is left over too, so more `tries/` keys than items reveal that.
         Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
     }
 
@@ -140,8 +144,8 @@ impl FreeItemSearch<'_> {
         self.list_except(ids, &taken)
     }
 
-    /// Lists the items in `ids`, and adds those without a key in `taken` to `found`. `taken` must
-    /// be sorted.
+    /// Lists the queue items in the range `ids`, and adds the free ones to `found`. `taken` has the
+    /// sorted `taken/ID` keys of the items that are not free.
     fn list_except(&mut self, ids: &IdRange, taken: &[Key]) -> Result<(), CliError> {
         let missing = self.missing();
         if missing == 0 {
@@ -188,7 +192,8 @@ impl FreeItemSearch<'_> {
             end: ids.end.as_ref().map(|end| format!("{}{end}", all.prefix)),
             keys_only: true,
             at: self.revision.map(Moment::Revision),
-            // A session read is enough: a node that has the revision need not contact the leader.
+            // With a fixed revision, a session read is enough: any node that has reached that
+            // revision can answer without contacting the leader.
             read: self.revision.map(|_| Read::Session),
             min_revision: self.revision,
             ..all

@@ -27,8 +27,8 @@ use crate::term::output::CliOutputStreams;
 /// only delays one item by a second or two, so a longer wait isn't worth it.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
-/// The most keys of overtaken workers that are removed at once: as many as fit in one transaction
-/// beside the ticket and the worker's own key.
+/// The most workers, presumed dead, that one transaction removes from the line of idle workers. Two
+/// operations are reserved: this worker leaves the line, and registers to claim an item.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
 pub(super) struct IdleQueueWorker {
@@ -37,16 +37,17 @@ pub(super) struct IdleQueueWorker {
     position: Option<IdleWorkerPosition>,
     /// The watch of the whole queue. It is also used to wait until an outage is over.
     queue: KeyChangeWatcher,
-    /// The last snapshot of the queue, kept current by its watch; `None` if events may have been
-    /// missed.
+    /// A local copy of the queue, which watch events keep up to date; `None` if events may have
+    /// been missed.
     followed: Option<FollowedQueue>,
-    /// While the worker ahead in line is watched instead of the queue: that worker's key, the
-    /// watch, and when to stop waiting.
+    /// `Some` while this worker watches the idle worker ahead of it in line, instead of the queue.
+    /// It holds that worker's key, the watch on that key, and the deadline of the wait.
     ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
 
 impl IdleQueueWorker {
-    /// Creates an idle worker that is not in line yet. Fails if there is no daemon.
+    /// Creates a queue worker that has not yet joined the line of workers waiting for an item.
+    /// Fails if there is no daemon.
     pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = KeyChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
@@ -57,8 +58,9 @@ impl IdleQueueWorker {
         self.queue.client.another()
     }
 
-    /// Decides what a worker without a ticket does next. A worker that is not in the line of idle
-    /// workers takes any unassigned item.
+    /// Decides whether this idle worker should try to take an item, or what it should wait for. If
+    /// it has not joined the line of idle workers, it takes any item that no other worker is
+    /// claiming.
     pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters) -> IdleWorkerAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
@@ -67,8 +69,8 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Joins the line of idle workers, unless this worker is in it. Returns whether the line
-    /// changed.
+    /// Adds this worker's key to the line of workers that wait for a queue item, unless it is there
+    /// already. Returns whether the key was written.
     pub(super) fn join(
         &mut self,
         client: &mut CliNodeClient,
@@ -81,7 +83,8 @@ impl IdleQueueWorker {
         let outcome =
             client.call::<Written>(&Request::put(self.key.clone(), locking::host_and_pid()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
-        // If the quota leaves no space for its key, the worker behaves as the last in line.
+        // Set the position even if the storage quota refused the write. Without a key in the line,
+        // the worker then behaves as the last in line.
         self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
@@ -89,14 +92,16 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Returns the deletions that remove this worker, and the `overtaken` ones, from the line.
+    /// Returns the requests that delete this worker's key from the line of idle workers. They also
+    /// delete the keys in `overtaken`, of workers ahead of it that are presumed dead.
     pub(super) fn removal(&self, overtaken: Vec<Key>) -> impl Iterator<Item = Request> {
         let own = self.position.as_ref().map(|_| self.key.clone());
         let keys = overtaken.into_iter().take(OVERTAKEN_MAX).chain(own);
         keys.map(|key| Request::delete(Selection::Key(key)))
     }
 
-    /// Records that this worker has left the line, and stops its watches, which nobody would read.
+    /// Records that this worker has left the line of idle workers. Stops its watches, because it
+    /// does not read their events while it is busy.
     pub(super) fn on_removed(&mut self) {
         self.position = None;
         self.ahead = None;
@@ -140,8 +145,9 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Waits by applying watch events to the local copy of the queue, so that the worker sends no
-    /// reads while new items are for other workers.
+    /// Waits until this idle worker has reason to read the queue again. Meanwhile it updates a
+    /// local copy of the queue from watch events, so that items meant for other workers cause no
+    /// reads.
     fn follow_queue(
         &mut self,
         signals: &UnixSignalReader,
@@ -174,16 +180,16 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Decides the next action from the local copy of the queue. Returns `None` if there is no
-    /// copy, or if this worker has to join the line again.
+    /// Decides what this idle worker does next, using only its local copy of the queue. Returns
+    /// `None` if there is no copy, or if the worker is missing from the line of idle workers.
     fn plan_followed(&mut self) -> Option<IdleWorkerAction> {
         let view = self.followed.as_ref()?.view();
         let position = self.position.as_mut().filter(|_| view.idle_workers.contains(&self.key))?;
         Some(position.plan(view, Instant::now()))
     }
 
-    /// Returns `error` unless it is transient. After a transient error, the next `wait` just
-    /// pauses.
+    /// Ignores `error` if it is transient, and returns it otherwise. After a transient error, the
+    /// next call of `wait` only pauses, so that the worker then retries reading the queue.
     pub(super) fn tolerate(
         &mut self,
         error: CliError,

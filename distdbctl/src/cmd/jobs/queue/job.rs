@@ -43,16 +43,17 @@ pub(super) struct ClaimedJob<'a> {
 }
 
 impl<'a> ClaimedJob<'a> {
-    /// Claims `item`, and removes the worker's ticket in the same transaction. Returns `None`,
-    /// keeping the ticket, if another worker was faster.
+    /// Takes the queue item `item` for this worker. The same transaction deletes the worker's
+    /// ticket, the key that holds its place among the workers about to take an item. Returns
+    /// `None`, and keeps the ticket, if another worker took the item first.
     pub(super) fn claim(
         client: &mut CliNodeClient,
         take: &'a QueueTakeArgs,
         item: &Key,
         held_lease: &HeldLease,
     ) -> Result<Option<Self>, CliError> {
-        // Read the value outside the transaction, or the cluster would have to remember it as part
-        // of the transaction's reply.
+        // Read the item's value before the transaction that claims it. The cluster stores a
+        // transaction's reply to deduplicate retries, and the value would make that reply large.
         let read: Get = client.call(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
         let queue = QueueKeys::named(&take.name);
@@ -159,15 +160,16 @@ impl<'a> ClaimedJob<'a> {
             return Ok(());
         };
         output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
-        // To delay the item, leave it taken under a lease that nobody renews. That needs no common
-        // clock, and workers of version 0.2.0 respect it too.
+        // To delay the retry, keep the item marked as taken, under a new lease that expires after
+        // `delay`. This needs no synchronized clocks, and workers of version 0.2.0 respect it too.
         let lease: Lease =
             held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
         let put = Put::new(self.key("taken/"), operands::checked_value(DELAYED.into())?);
         match self
             .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
-            // Either a short delay has already passed, or another worker has taken the item.
+            // Nothing is left to do: either the delay was so short that its lease has already
+            // expired, or another worker has taken the item.
             Err(error) if error.is_lease_over() => Ok(()),
             outcome => outcome,
         }

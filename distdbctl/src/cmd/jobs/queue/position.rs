@@ -14,24 +14,28 @@ use common::key::Key;
 
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
-/// How long a worker leaves an item to the workers ahead of it, before it assumes that they are
-/// dead. A slow cluster's commit time is added to this.
+/// How long an idle worker waits for the workers ahead of it in line to take a free item. After
+/// that, it presumes them dead and takes the item itself. The wait is longer if writes are slow.
 const OVERTAKE_DELAY: Duration = Duration::from_secs(1);
 
-/// Added to the overtake delay for each worker ahead, so that not all workers overtake at once.
+/// An idle worker waits this much longer for each worker ahead of it in line, before it presumes
+/// them dead and takes their item. This keeps all waiting workers from acting at once.
 const STAGGER: Duration = Duration::from_millis(20);
 
-/// The limit on the sum of [`STAGGER`] delays, behind a long line of dead workers.
+/// The most that [`STAGGER`] adds to an idle worker's wait in total, so that a long line of dead
+/// workers does not delay an item for long.
 const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IdleWorkerAction {
-    /// Draw a ticket to claim an item, and remove the `overtaken` workers from the line.
+    /// Register to take a queue item. Also remove the `overtaken` workers, which are presumed dead,
+    /// from the line of idle workers.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
     WatchQueue,
-    /// Wait until the worker with this key leaves the line, or until the given time.
+    /// Wait until the worker just ahead, which has this key, leaves the line of idle workers, but
+    /// at most until the given time.
     WatchAhead(Key, Instant),
 }
 
@@ -39,13 +43,16 @@ pub(super) enum IdleWorkerAction {
 pub(super) struct IdleWorkerPosition {
     key: Key,
     overtake_delay: Duration,
-    /// The first worker in line and the oldest unassigned item, and since when both are unchanged.
+    /// The first idle worker in line and the oldest item that nobody is claiming, with the time
+    /// when this pair was first seen. If it stays the same for too long, that worker is presumed
+    /// dead.
     front: Option<((Key, Option<Key>), Instant)>,
 }
 
 impl IdleWorkerPosition {
-    /// Creates a position. `commit` is how long one write takes; the first worker in line needs two
-    /// writes before it has a ticket.
+    /// Creates the position of the worker with `key` in the line of idle workers. `commit` is how
+    /// long one write takes. It lengthens the wait before the first worker in line is presumed
+    /// dead, because that worker needs two writes to register for an item.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
@@ -66,7 +73,7 @@ impl IdleWorkerPosition {
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.unassigned_items().is_empty() {
-            // On a quiet queue, a watch costs less than polling.
+            // No item has arrived for a while, so watching the queue is cheaper than polling it.
             IdleWorkerAction::WatchQueue
         } else {
             IdleWorkerAction::Take { overtaken: ahead.to_vec() }

@@ -30,8 +30,8 @@ use crate::term::output::CliOutputStreams;
 /// short outage does not use up the item's tries.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The number of consecutive failures after which a worker slows down. An item has this many tries
-/// by default, so with more failures, the cause is probably not in the items.
+/// After this many consecutive failures of its command, a queue worker starts to pause between
+/// items. It equals the default of `--tries`, so one bad item can't explain further failures.
 const FAILURES_AT_FULL_SPEED: u32 = 5;
 
 /// The default of `--max-pause`. It does not apply with `-n`, because a script is then waiting for
@@ -77,8 +77,8 @@ struct QueueWorker<'a> {
     idle: IdleQueueWorker,
     /// The lease that holds the worker's ticket or claimed item; `None` while it has neither.
     held_lease: Option<HeldLease>,
-    /// Whether the worker has paused for repeated failures since its last item. The items may be
-    /// the cause after all, so it then takes the item with the fewest attempts.
+    /// Whether the worker has paused after repeated failures of its command. It then takes the
+    /// least tried item next, rather than the oldest, in case the failures came from bad items.
     has_paused: bool,
 }
 
@@ -117,8 +117,8 @@ impl<'a> QueueWorker<'a> {
                     if exit == CliExitCode::DONE {
                         streak = None;
                     } else if *first != job.id {
-                        // Slow down only if several items fail: one bad item is no outage, however
-                        // many tries it has.
+                        // Pause only if different items have failed, which suggests an outage. One
+                        // item that fails repeatedly is probably just a bad item.
                         self.slow_down(*failures);
                     }
                     continue;
@@ -151,9 +151,11 @@ impl<'a> QueueWorker<'a> {
         Ok(None)
     }
 
-    /// Reads the queue, and takes one step towards claiming an item. If an item without tries left
-    /// can't be moved to `NAME.failed`, the error goes into `move_error`, so that it doesn't block
-    /// the next item.
+    /// Reads the queue, and takes the next step towards claiming an item.
+    ///
+    /// An item that has no tries left is moved to the queue `NAME.failed`. If that fails, the error
+    /// is stored in `move_error` rather than returned, so that the worker can go on to the next
+    /// item.
     fn step(
         &mut self,
         move_error: &mut Option<CliError>,
@@ -263,7 +265,8 @@ impl<'a> QueueWorker<'a> {
         }
     }
 
-    /// Revokes the worker's lease, which frees its ticket or item.
+    /// Revokes the worker's lease. That gives up the item that the worker has taken, or its place
+    /// among the workers that are about to take one.
     fn release(&mut self) {
         if let Some(held_lease) = self.held_lease.take() {
             locking::release_lease(held_lease, None, self.output);

@@ -17,9 +17,10 @@ const NOT_DRAINED: &str = "warning: the command ended before --drain was over, p
 
 pub(super) struct ServiceDrain {
     sender: Sender<ServiceEvent>,
-    /// A pipe that reaches end of file once the service's entry has been removed.
+    /// A pipe that reaches end of file once the service's key has been deleted from `services/`.
     has_left: PipeReader,
-    /// How long to wait for the entry's removal: a service must also stop while distdb is down.
+    /// How long a stop signal is held back while waiting for the service to be unregistered. The
+    /// wait is limited, because a service must also be able to stop while distdb is down.
     leave_timeout: Duration,
     drain: Duration,
     stage: ServiceDrainStage,
@@ -28,8 +29,8 @@ pub(super) struct ServiceDrain {
 #[derive(Clone, Copy)]
 enum ServiceDrainStage {
     Serving,
-    /// Waiting for the entry's removal. This stage and `Draining` hold the delayed signal, and the
-    /// time at which the stage ends.
+    /// A stop signal has arrived, and is held back until the service is unregistered. The fields,
+    /// here and in `Draining`, are that signal and the deadline of the stage.
     Leaving(ReceivedSignal, Instant),
     Draining(ReceivedSignal, Instant),
     Stopping,
@@ -67,8 +68,8 @@ impl ServiceDrain {
         }
     }
 
-    /// Handles a command that has ended while its stop signal was still delayed. The signal is
-    /// passed on now, so that the command's descendants get the usual time to stop.
+    /// Handles a service command that ended while `register` was still holding back a stop signal.
+    /// The signal is forwarded now, so that the command's descendants get the usual time to stop.
     fn on_command_ended(self, service: &mut GuardedCommand, output: &CliOutputStreams) {
         let mut held = match self.stage {
             ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _) => {
@@ -77,7 +78,8 @@ impl ServiceDrain {
             ServiceDrainStage::Serving | ServiceDrainStage::Stopping => return,
         };
         service.poll(|| held.take());
-        // Don't warn on a terminal, where signals are meant to reach the whole job.
+        // The command probably got the stop signal directly, which defeats `--drain`. Warn about
+        // that, except on a terminal, where Ctrl-C is meant to reach all processes of the job.
         if !self.drain.is_zero() && !terminal::exists() {
             output.note(NOT_DRAINED);
         }
@@ -102,11 +104,12 @@ impl ServiceDrain {
         })
     }
 
-    /// Handles a stop signal, and starts removing the entry. Returns whether the signal is delayed.
+    /// Handles a stop signal by starting to unregister the service. Returns `true` if the signal is
+    /// held back for now, and `false` if the caller must forward it to the service.
     fn delay_stop_signal(&mut self, received: ReceivedSignal) -> bool {
         let _ = self.sender.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
-            // The terminal has sent the signal to the service too, so it can't be delayed.
+            // A terminal sends Ctrl-C to the service directly too, so holding it back is pointless.
             _ if received.is_from_terminal => ServiceDrainStage::Stopping,
             ServiceDrainStage::Serving => {
                 ServiceDrainStage::Leaving(received, Instant::now() + self.leave_timeout)

@@ -39,11 +39,13 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The pause before a failed update of the entry, or a failed start of its watch, is retried.
+/// The pause before `register` retries a failed write of the service's key, or a failed start of
+/// the watch on that key.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a new process waits before it replaces the entry of a running one. A service that was
-/// started twice by mistake has failed by then, because its port is taken.
+/// How long a new `register` process waits before it takes over a service key that a running
+/// process owns. If the service was started twice by mistake, the second copy fails within this
+/// time because its port is in use, and the first stays registered.
 const TRIAL_PERIOD: Duration = Duration::from_secs(2);
 
 const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
@@ -51,11 +53,12 @@ const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
 const COLLISION: &str = "another process has registered it (machines that share a node or a \
     host name, as with --host, each need their own --instance NAME; see distdbctl help agents)";
 
-/// An event about the service or its key, for the thread that maintains the entry.
+/// An event for the thread that keeps a service registered, by storing and deleting its key.
 pub(super) enum ServiceEvent {
     Healthy(bool),
     KeyChanged,
-    /// The service is about to be stopped.
+    /// `register` has received a stop signal, so the service must be unregistered before it is
+    /// stopped.
     Leaving,
     Ended,
 }
@@ -70,7 +73,8 @@ pub(super) struct ServiceEntry {
     lease_marker: Option<LocalLeaseMarker>,
     was_put: bool,
     trial_ends_at: Instant,
-    /// The lease and value of the entry that this one has replaced, if its process was running.
+    /// If this process took over the service's key from another running `register` process: the
+    /// lease and value that the key had, so that they can be restored.
     displaced: Option<(LeaseId, Value)>,
 }
 
@@ -97,8 +101,8 @@ impl ServiceEntry {
         }
     }
 
-    /// Makes the first update of the entry, before the service starts. Fails only if the entry
-    /// could never be stored, as when a permission is missing.
+    /// Before the service starts, registers it if `is_healthy`, or else deletes a stale
+    /// registration. Fails only for an error that retries can't fix, such as a missing permission.
     pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
         let outcome = if is_healthy { self.renew_and_store() } else { self.delete_stale_entry() };
         match outcome {
@@ -116,8 +120,9 @@ impl ServiceEntry {
         }
     }
 
-    /// Stores or removes the entry according to `events`, until the service has ended. Closes
-    /// `leaving` once the entry has been removed because the service is stopping.
+    /// Keeps the service's key stored while `events` say that it is healthy, until the service has
+    /// ended. When the service is about to stop, deletes the key, and then closes the pipe
+    /// `leaving` to tell the main thread.
     pub(super) fn follow(
         mut self,
         mut is_healthy: bool,
@@ -152,7 +157,8 @@ impl ServiceEntry {
                 (Ok(()), false) | (Err(_), true) => {}
             }
             is_failing = outcome.is_err();
-            // Don't poll a key that another process has taken: the watch reports when it is free.
+            // If another process owns the service's key, don't retry quickly: the watch on the key
+            // reports when it becomes free.
             let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
             pause = if needs_retry { RETRY_PAUSE } else { renewals.pause(Clock::Boot.now().0) };
             if !self.was_put && began < self.trial_ends_at {
@@ -210,7 +216,8 @@ impl ServiceEntry {
         Ok(())
     }
 
-    /// Deletes the entry that a killed predecessor has left, but not that of a running process.
+    /// Deletes the service's key, which a killed `register` process may have left behind. Keeps the
+    /// key if its owner is known to be running.
     fn delete_stale_entry(&mut self) -> Result<(), CliError> {
         if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
             return Ok(());
@@ -226,8 +233,8 @@ impl ServiceEntry {
         Ok(())
     }
 
-    /// Restores the entry that this one has replaced, if its process is still running. One
-    /// transaction swaps the two, so that the key is never missing.
+    /// If this process took over the service's key from another `register` process that still runs,
+    /// gives the key back. One transaction overwrites it, so that the key is never missing.
     fn restore_displaced(&mut self) {
         let is_running =
             |(lease, _): &(LeaseId, Value)| LocalLeaseMarker::is_shown(self.cluster, *lease);
@@ -236,7 +243,8 @@ impl ServiceEntry {
         let target = Target::Lease(self.lease);
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
-        // A failure is harmless: the other process then finds the key free, and stores it again.
+        // Ignore a failure: once this process has deleted the key, its previous owner notices that
+        // and stores it again.
         let _ = self.client.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
@@ -244,17 +252,20 @@ impl ServiceEntry {
         Ok(self.client.call::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
-    /// Returns the lease of `entry`, if the process that owns it is known to be running.
+    /// Returns the lease of the service key `entry`, if the `register` process that owns this lease
+    /// is known to be running on this machine.
     fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
         entry.lease.filter(|lease| LocalLeaseMarker::is_shown(self.cluster, *lease))
     }
 }
 
-/// Starts a thread that reports changes of `key`, so that a missing entry is stored again at once.
+/// Starts a thread that sends an event whenever the service's `key` changes, so that `register` can
+/// store the key again at once if it was deleted.
 pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent>) {
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
-        // Retry until the daemon is up. Until then, the next lease renewal notices a missing key.
+        // Retry starting the watch until the daemon is up. Without the watch, a deleted key is
+        // still noticed, but only at the next lease renewal.
         let mut changes = loop {
             match KeyChangeWatcher::without_outage_reports(&globals, Selection::Key(key.clone())) {
                 Ok(changes) => break changes,

@@ -10,14 +10,15 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use common::identity::{ClusterId, LeaseId};
 
-/// An abstract socket that shows other local processes that this process keeps a lease alive.
+/// A Linux abstract socket, named after a lease. It exists only as long as this process, so other
+/// `register` processes on the machine can tell whether the lease's owner is alive.
 pub(super) struct LocalLeaseMarker {
     _socket: UnixDatagram,
 }
 
 impl LocalLeaseMarker {
-    /// Creates the marker for `lease`. Returns `None` if the socket can't be bound; other processes
-    /// then assume that this one is dead, and replace its entry sooner.
+    /// Binds the socket that shows that the owner of `lease` is alive. Returns `None` if that
+    /// fails. Other `register` processes then presume this one dead, and take over its key sooner.
     pub(super) fn show(cluster: Option<ClusterId>, lease: LeaseId) -> Option<Self> {
         let socket = address(cluster, lease).and_then(|address| UnixDatagram::bind_addr(&address));
         socket.ok().map(|socket| Self { _socket: socket })

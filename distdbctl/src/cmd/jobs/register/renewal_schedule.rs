@@ -9,8 +9,8 @@ use common::time::millis;
 
 pub(super) struct RenewalSchedule {
     period_ms: u64,
-    /// The offset of the renewals within the period. It differs between nodes, so that machines
-    /// that have booted together don't renew together.
+    /// The offset of the lease renewals within each period of `period_ms`. It is a hash of the node
+    /// names, so that machines that booted together don't all renew at the same moment.
     phase_ms: u64,
 }
 

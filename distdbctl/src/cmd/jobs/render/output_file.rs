@@ -26,8 +26,9 @@ pub(super) struct RenderOutputFile<'a> {
     written: Option<Vec<u8>>,
     /// The file's last known owner and mode, which are restored if it is deleted.
     seen: FilePermissions,
-    /// Whether the last reload failed, or new text was written to a stream. For a regular file, a
-    /// pending reload is also recorded on disk: see [`reload_marker`].
+    /// Whether `--reload` has to run, because its last run failed, or because new text was written
+    /// to a stream such as stdout. For a regular file, a pending reload is also recorded on disk,
+    /// in the file [`reload_marker`].
     is_reload_due: bool,
     /// Whether the last reload command removed the file, for example by moving it into place.
     was_removed_by_reload: bool,

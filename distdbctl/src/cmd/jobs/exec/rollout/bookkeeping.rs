@@ -4,46 +4,53 @@
 use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords};
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 
-/// One process's restart with a new state, made while it holds the rollout's lock.
+/// A turn of a rolling restart: one process holds the rollout's lock, and restarts its command with
+/// the new settings `state`.
 #[derive(Debug, Clone)]
 pub(super) struct RolloutTurn {
     pub(super) token: u64,
     pub(super) state: PrefixState,
-    /// Whether the health check passed just before the turn. Only then does the turn write `trying`
-    /// or `failed`.
+    /// Whether the command's health check passed just before this restart. Only then does the
+    /// process write the rollout's keys `trying` and `failed`, which can stop the rollout.
     pub(super) was_healthy: bool,
-    /// Whether the command was in a crash loop before the turn. Its exit is then not blamed on the
-    /// new state.
+    /// Whether the command was already in a crash loop before this restart. If so, another crash is
+    /// not blamed on the new settings.
     pub(super) was_looping: bool,
 }
 
 impl RolloutTurn {
-    /// Whether a crash after this turn is blamed on the turn's state.
+    /// Whether a later crash of the command is blamed on the settings that this restart introduced.
+    /// That requires that the command was working before the restart.
     pub(super) fn is_counted(&self) -> bool {
         self.was_healthy && !self.was_looping
     }
 }
 
-/// The result of a turn, as far as it affects the rollout's records.
+/// How a process's restart with new settings (its turn) ended. This decides whether the rollout
+/// marks those settings as `failed`.
 #[derive(Debug, Clone)]
 pub(super) enum TurnResult {
-    /// The turn does not halt the rollout, for example because it passed or was interrupted.
+    /// The restart gives no reason to stop the rollout, for example because it succeeded or was
+    /// interrupted.
     Harmless,
-    /// The turn failed, and the process rolls back to its `previous` state.
+    /// The command failed with the new settings, so the process rolls back to the `previous` ones.
     Failed { why: String, previous: Box<PrefixState> },
-    /// The turn passed, but the command exited afterwards.
+    /// The restart with the new settings was accepted as a success, but the command exited later.
     ExitedLater { why: String },
 }
 
-/// What one process knows about itself that affects the rollout's records.
+/// What one `exec --rollout` process knows about itself, as input for deciding how to update the
+/// rollout's keys `good`, `trying` and `failed`.
 pub(super) struct ProcessFacts<'a> {
     pub(super) process: &'a str,
-    /// The fencing token from the last time that the process was granted the rollout's lock.
+    /// The fencing token with which this process last acquired the rollout's lock.
     pub(super) token: Option<u64>,
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
-    /// Why the current keys give no usable variables. Only a healthy process sets this.
+    /// Why the keys being rolled out can't be used as the command's environment variables. It is
+    /// `None` if they can, or if this process's command is not healthy.
     pub(super) objection: Option<String>,
-    /// Whether the process has run the current state healthily long enough to mark it as `good`.
+    /// Whether this process's command has been healthy with the newest settings for long enough
+    /// that the rollout may mark them as `good`.
     pub(super) has_proven_current: bool,
 }
 
@@ -51,7 +58,9 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     let mut records = view.records().clone();
     follow_current_state(view, &mut records);
     if let Some((turn, result)) = facts.unrecorded {
-        // Compare the process too: a new cluster issues the same lock tokens again.
+        // Find the records that this process wrote for this restart. The lock token alone can't
+        // identify them, because a cluster that has replaced the old one issues the same tokens
+        // again.
         let is_of_turn = |record: &mut RolloutRecord| {
             record.turn == Some(turn.token) && record.process.as_deref() == Some(facts.process)
         };
@@ -81,13 +90,15 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     records
 }
 
-/// Builds a `trying` or `failed` record that names `state` and the process that writes it.
+/// Builds the value for the rollout's key `trying` or `failed`. It identifies the settings `state`,
+/// the writing `process` and, in `turn`, that process's lock token.
 pub(super) fn marker(state: &PrefixState, turn: Option<u64>, process: &str) -> RolloutRecord {
     RolloutRecord { turn, process: Some(process.to_owned()), ..state.to_record() }
 }
 
-/// Deletes a `failed` record for an earlier state. Moves the records for the current state to its
-/// latest revision, so that they survive the compaction of their old revision.
+/// Updates the rollout's `records` for the current settings. A `failed` record about older settings
+/// is deleted. A `good` or `failed` record about the current settings gets their latest revision,
+/// so that it stays valid when its old revision is compacted.
 fn follow_current_state(view: &RolloutView, records: &mut RolloutRecords) {
     records.failed.take_if(|_| view.failed == Some(RecordSubject::Outdated));
     let good = records.good.as_mut().filter(|_| view.is_good(&view.current));
@@ -112,8 +123,9 @@ fn record_failure(
         TurnResult::ExitedLater { .. } if is_good => return,
         TurnResult::ExitedLater { why } => why,
         TurnResult::Failed { why, previous } => {
-            // Move `good` back by one step at most: a machine that missed several rollouts must not
-            // take the others back to its old state.
+            // The settings marked `good` have failed here. Mark the rollback target as `good` only
+            // if it was their direct predecessor. A machine that missed several rollouts must not
+            // take the others back to its old settings.
             let one_step_back = view.previous_good.as_ref().filter(|_| is_good);
             if let Some(state) = one_step_back.filter(|state| state.is_same_as(previous)) {
                 records.good = Some(state.to_record());

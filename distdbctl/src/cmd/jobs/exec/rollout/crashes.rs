@@ -7,17 +7,19 @@ use common::time::Time;
 
 use crate::support::rollout::records::{CrashCount, PrefixState};
 
-/// A command that has run for this long is not in a crash loop.
+/// Once the user's command has run for this long, `exec --rollout` no longer considers it to be in
+/// a crash loop.
 const LOOP_PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// Tracks the crash count that is stored in the cluster for this host.
+/// Counts the crashes of the user's command on this host, so that `exec --rollout` can detect a
+/// crash loop. The count is stored in the cluster, to survive restarts of `exec`.
 #[derive(Debug)]
 pub(super) struct CrashCounter {
-    /// The count that the previous `exec` process on this host has stored.
+    /// The crash count that the previous `exec` process on this host stored in the cluster.
     inherited: Option<CrashCount>,
     started_at: Time,
-    /// The count that this process has stored in advance, in case it is killed together with its
-    /// command.
+    /// The crash count that this process has stored before any crash, already including its own
+    /// run. If `exec` is killed together with its command, it can't count that crash afterwards.
     in_advance: Option<CrashCount>,
 }
 
@@ -30,8 +32,8 @@ impl CrashCounter {
         self.inherited.as_ref().is_some_and(|count| count.is_loop_of(state))
     }
 
-    /// Whether the command is expected to crash again: earlier processes were in a crash loop with
-    /// `state`, and this process has run for less than [`LOOP_PERIOD_MAX`].
+    /// Whether the command is expected to crash again. That is so if it crashed repeatedly on this
+    /// host with the settings `state`, and this run is still younger than [`LOOP_PERIOD_MAX`].
     pub(super) fn is_looping(&self, now: Time, state: &PrefixState) -> bool {
         self.has_looped_with(state) && now.since(self.started_at) < LOOP_PERIOD_MAX
     }
@@ -48,7 +50,7 @@ impl CrashCounter {
         count
     }
 
-    /// Whether the stored crash count refers to the `current` state.
+    /// Whether this host has a stored crash count for the settings `current`.
     pub(super) fn counts(&self, current: &PrefixState) -> bool {
         let stored = self.in_advance.as_ref().or(self.inherited.as_ref());
         stored.is_some_and(|count| current.is_unchanged_since(&count.state))
@@ -58,13 +60,14 @@ impl CrashCounter {
         self.in_advance.as_ref().is_some_and(|count| state.is_unchanged_since(&count.state))
     }
 
-    /// Whether this process has run for so long that it is not in a crash loop.
+    /// Whether this `exec` process has run long enough to show that its command is not in a crash
+    /// loop.
     pub(super) fn is_outlived(&self, now: Time) -> bool {
         now.since(self.started_at) >= LOOP_PERIOD_MAX
     }
 
-    /// Forgets the crash count. Returns whether there was one, which the caller must then delete
-    /// from the cluster.
+    /// Forgets this host's crash count in memory. Returns `true` if there was a count; the caller
+    /// must then delete the copy in the cluster.
     pub(super) fn reset(&mut self) -> bool {
         let had_count = self.inherited.is_some() || self.in_advance.is_some();
         self.inherited = None;

@@ -8,10 +8,12 @@ use common::time::Time;
 /// `--min-healthy` is shorter. This gives load balancers time to discover the command.
 const STEADY: Duration = Duration::from_secs(3);
 
-/// The pause between checks during a turn, or while the command has no verdict yet.
+/// The pause between health checks while a result is urgent: during this process's step of the
+/// rollout, or while its command is not yet known to be healthy or sick.
 const AWAITED_PAUSE: Duration = Duration::from_millis(500);
 const SICK_PAUSE: Duration = Duration::from_secs(2);
-/// The pause between checks of a healthy command. They only keep its reported health up to date.
+/// The pause between health checks of a healthy command. It is long, because these checks only
+/// update the health that the process reports to the cluster.
 const HEALTHY_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy)]
@@ -22,9 +24,9 @@ pub(super) struct HealthLimits {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HealthVerdict {
-    /// The check fails, and `--check-timeout` has passed since the command started.
+    /// The health check fails, although the command has had `--check-timeout` to start up.
     Sick(String),
-    /// The check has passed for [`STEADY`].
+    /// The health check has been passing for [`STEADY`], but not yet for `--min-healthy`.
     Healthy,
     /// The check has passed for `--min-healthy`.
     Proven,
@@ -37,7 +39,7 @@ pub(super) struct CommandHealth {
     started_at: Time,
     /// When the running check began; `None` if no check is running.
     checking_since: Option<Time>,
-    /// When the last finished check began and ended.
+    /// The start time and the end time of the last completed health check.
     last_check: Option<(Time, Time)>,
     passing_since: Option<Time>,
     verdict: Option<HealthVerdict>,
@@ -55,8 +57,8 @@ impl CommandHealth {
         }
     }
 
-    /// Returns `None` while the command is starting, and for a short time after a failing check has
-    /// begun to pass again.
+    /// Returns the command's health, or `None` if it is undecided: while the command is starting,
+    /// and for a short time after a failing health check has begun to pass again.
     pub(super) fn verdict(&self) -> Option<&HealthVerdict> {
         self.verdict.as_ref()
     }
@@ -65,12 +67,12 @@ impl CommandHealth {
         matches!(self.verdict, Some(HealthVerdict::Healthy | HealthVerdict::Proven))
     }
 
-    /// Whether the command's health is known well enough to begin a turn, with the lock granted at
-    /// `granted_at`.
+    /// Whether the command's health is known well enough to restart it with new settings. The
+    /// process acquired the rollout's lock for that restart at `granted_at`.
     ///
-    /// A healthy command must be checked again after the grant, or the turn might be blamed for an
-    /// earlier failure. A sick command is not checked again: its turn can't halt the rollout, and
-    /// its check may hang until the timeout.
+    /// A healthy command must be checked again after `granted_at`, or an earlier failure might be
+    /// blamed on the new settings. A sick command needs no new check, because its failure can't
+    /// stop the rollout, and the check may hang until the timeout.
     pub(super) fn is_known_for_turn(&self, granted_at: Time) -> bool {
         match self.verdict {
             Some(HealthVerdict::Sick(_)) => true,
@@ -86,8 +88,8 @@ impl CommandHealth {
         self.last_check.is_some_and(|(began, _)| began >= time)
     }
 
-    /// Returns when the next check is due, or `None` while one is running. With `is_awaited`,
-    /// checks are more frequent, because a turn waits for the verdict.
+    /// Returns when to run the next health check, or `None` while one is running. `is_awaited`
+    /// means that the rollout is waiting for the result, so checks are more frequent.
     pub(super) fn check_at(&self, is_awaited: bool) -> Option<Time> {
         if self.checking_since.is_some() {
             return None;

@@ -25,19 +25,19 @@ use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 
-/// The lease TTL of the rollout's lock. Like that of the `lock` command, it outlasts a failover.
+/// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// The longest that `exec` delays its exit to record a result; enough for a leader election.
+/// How long `exec` may delay its exit to store a restart's result; enough for a leader election.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// The delay before a process repeats a turn that failed without halting the rollout.
+/// How long a process waits to retry new settings that failed here but did not stop the rollout.
 const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub(super) struct RolloutSettings {
     pub(super) name: String,
-    /// The name of this process in records and messages: `HOST:PID at NODE`.
+    /// How this process is named in the rollout's keys and in messages: `HOST:PID at NODE`.
     pub(super) process: String,
     pub(super) limits: HealthLimits,
 }
@@ -46,40 +46,40 @@ pub(super) struct RolloutSettings {
 struct UnrecordedResult {
     turn: RolloutTurn,
     result: TurnResult,
-    /// Whether the request in flight records this result.
+    /// Whether the write that stores `result` in the cluster is in flight.
     is_sent: bool,
 }
 
 /// The state machine of one `exec --rollout` process.
 ///
-/// Invariants: at most one request and one health check are in flight. No turn begins while the
-/// result of an earlier turn is unrecorded.
+/// Invariants: at most one request and one health check are in flight. No turn (a restart with new
+/// settings, under the rollout's lock) begins before the last turn's result is stored.
 #[derive(Debug)]
 pub(super) struct RolloutMachine {
     settings: RolloutSettings,
-    /// The state that the command runs with. During a turn, the state that a failure rolls back to.
+    /// The command's settings. While new ones are on trial, these are the ones to roll back to.
     own: PrefixState,
     was_own_good: bool,
-    /// The turn in which the process adopted `own`; `None` once that state is recorded as `good`.
+    /// The restart that introduced the settings `own`; `None` once they are marked as `good`.
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// Until this time, an exit of the command counts as a failure of its first start. `None`
-    /// before the first health verdict, which means that the start is not over.
+    /// Until this time, an exit of the command counts as a failed startup. It is `None` until the
+    /// command is first judged healthy or sick; an exit then counts as a failed startup too.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
     token: Option<u64>,
     unrecorded: Option<UnrecordedResult>,
-    /// A turn that failed without halting the rollout, and when to repeat it.
+    /// A restart with new settings that failed but did not stop the rollout, and when to retry it.
     postponed: Option<(RolloutTurn, Time)>,
     view: RolloutView,
-    /// Since when every view has shown the same current state, and no `failed` record for it.
+    /// Since when every read has shown the same newest settings, not marked as `failed`.
     unhalted_since: Option<Time>,
     look_at: Option<Time>,
     requested_at: Option<Time>,
-    /// The last message, error and report, kept so that none is repeated.
+    /// The last printed note and error, and the last health report; kept to avoid repeating them.
     last_note: Option<String>,
     last_error: Option<(CliErrorCode, bool)>,
     last_report: Option<ProcessReport>,
@@ -87,7 +87,7 @@ pub(super) struct RolloutMachine {
 }
 
 impl RolloutMachine {
-    /// Creates the machine for a command that has just been started with the state `own`.
+    /// Creates the state machine for a command that has just been started with the settings `own`.
     pub(super) fn new(
         now: Time,
         settings: RolloutSettings,
@@ -122,8 +122,8 @@ impl RolloutMachine {
         machine
     }
 
-    /// Counts this run as a crash in advance if a newer state is waiting. A systemd unit that is
-    /// always killed before its turn then counts as a crash loop, and starts with the newer state.
+    /// If newer settings are pending, counts this run as a crash in advance. If the systemd unit is
+    /// always killed before it can adopt them, a later start sees a crash loop and uses them.
     fn count_start(&mut self) {
         if self.may_take_current() && !self.crashes.counts(&self.view.current) {
             self.count_in_advance();
@@ -174,8 +174,8 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // A reply this late, as after the process was frozen, may be outdated, and the lock may
-        // have expired. Don't begin a turn on it.
+        // The reply is older than the lock's TTL, as after this process was frozen. The lock may
+        // have expired and the data may be stale, so don't begin a restart based on it.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
         }
@@ -204,7 +204,7 @@ impl RolloutMachine {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.is_sent = false;
         }
-        // A write that seemed to fail may still have stored `trying`, which must then be removed.
+        // Give up the planned restart. That also deletes the key `trying` if it was written anyway.
         if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }
@@ -247,7 +247,6 @@ impl RolloutMachine {
         }
     }
 
-    /// Updates what this process remembers from a new view of the rollout.
     fn apply_view(&mut self, now: Time, view: RolloutView) {
         self.last_error = None;
         if view.epoch != self.view.epoch {
@@ -280,8 +279,9 @@ impl RolloutMachine {
         self.view = view;
     }
 
-    /// Forgets a replaced cluster's revisions, lock token and crash count ([rule 8](super)). The
-    /// command keeps its variables, which get a revision again once the new cluster shows them.
+    /// Forgets the revisions, lock token and crash count after the cluster was replaced
+    /// ([rule 8](super)). The command keeps its variables. They get a revision again once the new
+    /// cluster has the same settings.
     fn forget_cluster(&mut self) {
         self.own.forget_revision();
         if let TurnPhase::Trying(turn) = &mut self.phase {
@@ -294,8 +294,8 @@ impl RolloutMachine {
         self.reset_crashes();
     }
 
-    /// Records the current state as failed if earlier processes on this host passed their turns for
-    /// it, and were then killed with their systemd unit before they could report that.
+    /// Marks the newest settings as failed if they caused a crash loop on this host. The earlier
+    /// `exec` processes were killed with their systemd unit, so they could not report the failure.
     fn blame_vanished_processes(&mut self, now: Time) {
         let state = &self.view.current;
         if self.crashes.has_looped_with(state)
@@ -323,7 +323,7 @@ impl RolloutMachine {
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
         let is_current = self.own.is_same_as(&self.view.current);
         let is_healthy = self.is_running() && self.health.is_healthy();
-        // Without a `good` record, skip `--min-healthy`: an unproven state is better than none.
+        // If no settings are marked `good` yet, skip `--min-healthy`: unproven ones beat none.
         let is_proven = self.health.verdict() == Some(&HealthVerdict::Proven)
             || self.view.records().good.is_none();
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
@@ -342,7 +342,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Returns why the current state has no usable variables, unless this process already runs it.
+    /// Returns why the newest keys give no usable environment, unless the command already has them.
     fn objection(&self) -> Option<String> {
         let current = Some(&self.view.current).filter(|state| !state.is_same_as(&self.own))?;
         usable(current.variables.clone()).err()
@@ -359,7 +359,7 @@ impl RolloutMachine {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Schedules the next read of the rollout, because watches report neither the lock nor timers.
+    /// Schedules the next poll of the rollout: no watch reports a freed lock or an elapsed delay.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -391,7 +391,7 @@ impl RolloutMachine {
         self.look_at = Some(now + RETRY_PAUSE);
     }
 
-    /// Releases the lock or leaves its queue, unless a turn has already restarted the command.
+    /// Releases the rollout's lock or stops waiting for it, unless the restart has already begun.
     fn withdraw(&mut self, now: Time) {
         match &self.phase {
             TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
@@ -425,8 +425,8 @@ impl RolloutMachine {
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
         let mut records = RolloutRecords { trying, ..self.view.records().clone() };
-        // The keys changed before the first state was recorded as `good`. Record it now, because a
-        // process that starts during this turn needs it.
+        // No settings are marked `good` yet, so mark the ones that this process started with. A
+        // process that starts during this restart needs known settings to start with.
         if records.good.is_none() && self.was_own_good {
             records.good = Some(self.own.to_record());
         }
@@ -454,7 +454,7 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        // A crash count for the state that is being rolled out must last until the next turn.
+        // Keep a crash count for settings that are still rolling out: the next restart needs it.
         let current = &self.view.current;
         let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
         if self.crashes.is_outlived(now) && !awaits_turn {
@@ -464,7 +464,8 @@ impl RolloutMachine {
         if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
             return;
         }
-        // The start is over once a process that needs a turn has had time to queue for one.
+        // The command's startup phase ends once its health is known, and the process has then had
+        // time to queue for the rollout's lock if newer settings are pending.
         self.start_ends_at.get_or_insert(now + QUEUE_TIME);
         if !matches!(self.phase, TurnPhase::Trying(_)) {
             self.look_by(now);
@@ -474,7 +475,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Advances the turn through the phases that wait for a verdict on the command's health.
+    /// Takes the next step of this process's restart, if it was waiting for the command's health.
     fn advance_turn(&mut self, now: Time) {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
@@ -487,8 +488,8 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                // Don't wait for a verdict after a sick process has rolled back: it would hold the
-                // lock for as long as its check takes to fail.
+                // Keep the lock until the command's health is known, unless it was already sick and
+                // has rolled back: its check would take long to fail, blocking the others.
                 let postponed = self.postponed.as_ref();
                 let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
                 let is_unproven = self.is_running() && !has_verdict && !was_sick;
@@ -506,8 +507,8 @@ impl RolloutMachine {
         }
     }
 
-    /// Returns when to end a turn that a stop signal has interrupted. The turn first waits a little
-    /// for the command's exit code, which may reveal an OOM kill.
+    /// If a stop signal arrived while new settings are on trial, returns when to end the trial.
+    /// Until then, the process waits for the command's exit code, which may reveal an OOM kill.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -515,8 +516,8 @@ impl RolloutMachine {
     }
 
     fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
-        // Wait for `--min-healthy` only if a failure of this turn would halt the rollout. Otherwise
-        // the wait would only delay a revert or a fix.
+        // Wait for `--min-healthy` only if a failure of this restart would stop the rollout. In
+        // other cases, waiting would only delay settings that revert or fix a bad change.
         let can_halt = turn.was_healthy && turn.state.is_same_as(&self.view.current);
         match self.health.verdict().cloned() {
             Some(HealthVerdict::Proven) => self.keep_new_state(now),
@@ -583,8 +584,8 @@ impl RolloutMachine {
 
     fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
         let is_signalled = self.signalled_at.is_some();
-        // A SIGKILL is a failure even after a stop signal, because systemd stops the unit after an
-        // OOM kill. During a restart, however, the SIGKILL is our own.
+        // After an OOM kill, systemd also sends `exec` a stop signal, so a SIGKILL is a failure
+        // despite that signal. The exception is a restart, where `exec` itself sends SIGKILL.
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
@@ -609,17 +610,17 @@ impl RolloutMachine {
             }
         }
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
-        // If a state that was meant to end a crash loop fails at once, reset the count, so that the
-        // next start uses `good` again.
+        // Settings that are not marked `good` were tried as a fix for a crash loop. If they fail at
+        // startup, reset the crash count, so that the next start uses the `good` ones again.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        // An exit with 0 after the start is no crash: the command has finished its work, for
-        // example after a maximum number of jobs.
+        // Exit code 0 counts as a crash only during startup. Later, it means that the command has
+        // finished its work, for example after a maximum number of jobs.
         let has_crashed = is_failure && (code != CliExitCode::DONE || is_at_start);
         if has_passed_turn || !has_crashed || is_no_repair {
             self.reset_crashes();
         }
-        // After a failed start, try the current state. But a command that exits with 0 may have
-        // done its work, so it must not run a second time.
+        // If the command failed at startup, prepare to retry it with the newest settings. Don't
+        // retry after exit code 0: the command may have done its work, and must not run twice.
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);
@@ -635,8 +636,8 @@ impl RolloutMachine {
         self.command = CommandPhase::Exited(now + LEAVE_MAX);
     }
 
-    /// Restarts a command that failed at its start with the current state, without waiting for a
-    /// turn. Otherwise no process would live long enough to try a fix.
+    /// After a failed startup, restarts the command with the newest settings, without the rollout's
+    /// lock. If it waited for the lock, no process would live long enough to try a fix.
     fn repair_start(&mut self, now: Time) {
         if !self.may_take_current() || self.signalled_at.is_some() {
             self.command = CommandPhase::Exited(now);
@@ -679,8 +680,8 @@ impl RolloutMachine {
         self.look_at = Some(self.look_at.map_or(at, |due| due.min(at)));
     }
 
-    /// Returns when to read the rollout next. A process that waits for the lock or for its check
-    /// does not read, because each turn would otherwise cause reads by all queued processes.
+    /// Returns when to poll the rollout's keys next. A process doesn't poll while it waits for the
+    /// lock or a health check, or else each restart would cause reads by all waiting processes.
     fn next_look_at(&self) -> Option<Time> {
         let is_waiting = matches!(self.phase, TurnPhase::Queued | TurnPhase::Checking(_));
         self.look_at.filter(|_| self.requested_at.is_none() && !is_waiting)

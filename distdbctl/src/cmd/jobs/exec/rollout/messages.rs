@@ -15,19 +15,22 @@ use crate::term::exit::CliExitCode;
 pub(super) enum RolloutEvent {
     /// Time has passed, and nothing else has happened.
     Tick,
-    /// A key below the prefix, or one of the rollout's records, may have changed.
+    /// A key with the command's settings, or one of the rollout's keys `good`, `trying` and
+    /// `failed`, may have changed.
     Changed,
     /// The reply to a [`RolloutAction::Request`].
     Replied(Result<StoreReply, CliError>),
     Granted(u64),
-    /// The lock, or the place in its queue, was lost. The error is `None` if its lease has ended.
+    /// The process no longer holds or waits for the rollout's lock. The field is the error that
+    /// caused this, or `None` if the lock's lease has ended.
     LockLost(Option<CliError>),
     Checked(Result<(), String>),
     /// The command was restarted with the requested state.
     Restarted,
-    /// The command would not be able to start with the new state, so the old one was left running.
+    /// The command could not be started with the new settings, for this reason. The running command
+    /// was therefore not stopped.
     Refused(String),
-    /// A signal has requested that `exec` stop. It was also forwarded to the command.
+    /// `exec` has received a stop signal, and has forwarded it to the user's command.
     Signalled,
     /// The command has exited or could not be started: its exit code, and a message for the user.
     Exited(CliExitCode, String),
@@ -35,16 +38,20 @@ pub(super) enum RolloutEvent {
 
 #[derive(Debug)]
 pub(super) enum RolloutAction {
-    /// Sends a request to the cluster. At most one is in flight at a time.
+    /// Reads or writes the rollout's keys in the cluster. At most one request is in flight at a
+    /// time.
     Request(StoreRequest),
     Lock,
-    /// Releases the lock, or leaves its queue. No further event refers to that claim.
+    /// Releases the rollout's lock, or stops waiting for it. No `Granted` or `LockLost` event
+    /// arrives afterwards for this attempt to lock.
     Unlock,
     Check,
-    /// Restarts the command with this state, unless it would not be able to start with it.
+    /// Restarts the command with these settings. If a check beforehand shows that it could not
+    /// start with them, the running command is left alone.
     Try(PrefixState),
-    /// Restarts the command with this state unconditionally. Any restart, also by `Try`, cancels a
-    /// running health check. The next event is the outcome of the restart.
+    /// Restarts the command with these settings, without first checking that it can start with
+    /// them. Like `Try`, this cancels a running health check, and the next event is the restart's
+    /// outcome.
     Restart(PrefixState),
     Report(OwnReport),
     /// Stores this host's crash count for the next start, or deletes it if `None`.
@@ -53,7 +60,8 @@ pub(super) enum RolloutAction {
     Exit,
 }
 
-/// This process's report, and the cluster that the revision in the report belongs to.
+/// The report in which this process publishes its health and the revision of its settings, with the
+/// id of the cluster that this revision belongs to.
 #[derive(Debug, Clone)]
 pub(super) struct OwnReport {
     pub(super) report: ProcessReport,
@@ -61,8 +69,8 @@ pub(super) struct OwnReport {
 }
 
 impl OwnReport {
-    /// Returns the report to store in the cluster `cluster_id`. If that cluster has replaced the
-    /// one that the report refers to, the revision is meaningless and is cleared.
+    /// Returns the report as it should be stored in the cluster `cluster_id`. The revision in the
+    /// report is cleared if it comes from another cluster, because it means nothing in this one.
     pub(super) fn for_cluster(&self, cluster_id: Option<ClusterId>) -> ProcessReport {
         let mut report = self.report.clone();
         if cluster_id != self.cluster_id {
@@ -74,10 +82,12 @@ impl OwnReport {
 
 #[derive(Debug)]
 pub(super) enum StoreRequest {
-    /// Reads a view of the rollout. With `is_for_turn`, it also reads the previous `good` state if
-    /// a failed turn could move `good` back to it.
+    /// Reads the current settings and the rollout's progress. `is_for_turn` means that the process
+    /// is about to restart its command. The read then includes the previous `good` settings, if a
+    /// failure could make the rollout return to them.
     Look { is_for_turn: bool },
-    /// Replaces the stored records with the new ones, unless they changed after they were read.
+    /// Compare-and-swaps the rollout's keys `good`, `trying` and `failed`. The pair holds the
+    /// values as they were read, and the new values.
     Replace(Box<(StoredRecords, RolloutRecords)>),
 }
 
@@ -110,6 +120,7 @@ impl StoreRequest {
 pub(super) enum StoreReply {
     View(Box<RolloutView>),
     Replaced,
-    /// Nothing was written: another process changed the records first, or the cluster was replaced.
+    /// The rollout's keys were not written, because another process changed them first, or because
+    /// the cluster was replaced by a different one.
     Conflict,
 }

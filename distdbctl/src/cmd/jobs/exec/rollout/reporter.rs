@@ -29,11 +29,13 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);
 
-/// How many keys of the rollout are searched for a process with a different prefix. The limit keeps
-/// a start cheap in a large fleet.
+/// At its start, a process reads at most this many of the rollout's keys, to warn if another
+/// process uses the same rollout name with a different prefix. The limit keeps that cheap in a
+/// large fleet.
 const SEARCHED_KEYS_MAX: u64 = 32;
 
-/// The handle of the thread that publishes this process's report.
+/// The handle of the thread that publishes this process's health and settings revision in a key,
+/// for the commands `rollout` and `wait rollout`.
 pub(super) struct ProcessReporter {
     slot: Arc<(Mutex<ReportSlot>, Condvar)>,
     thread: JoinHandle<()>,
@@ -67,7 +69,8 @@ impl ProcessReporter {
         self.slot.1.notify_one();
     }
 
-    /// Tells the thread to delete the report's key and end. Returns the thread, to wait for that.
+    /// Tells the reporting thread to delete this process's report from the cluster, and to exit.
+    /// Returns the thread's handle, so that the caller can wait for the deletion.
     pub(super) fn close(self) -> JoinHandle<()> {
         self.slot.0.lock().expect("no holder panics").is_closed = true;
         self.slot.1.notify_one();
@@ -143,7 +146,8 @@ impl ProcessKey {
         Ok(())
     }
 
-    /// Warns if the rollout's name is also used with a different prefix. Searches only once.
+    /// Warns if another process uses the same `--rollout` name for a different key prefix. After
+    /// one completed search, further calls do nothing.
     fn search_once(
         &mut self,
         own: &RolloutRecord,

@@ -5,7 +5,8 @@ use crate::cmd::jobs::exec::command::usable;
 use crate::support::rollout::records::{CrashCount, PrefixState};
 use crate::support::rollout::view::RolloutView;
 
-/// Returns the state to start the command with, and a message that explains an unusual choice.
+/// Chooses the settings with which `exec --rollout` first starts its command. Also returns a note
+/// for the user if the choice needs explaining, as when the newest settings are not used.
 pub(super) fn first_state(
     name: &str,
     view: &RolloutView,
@@ -15,7 +16,8 @@ pub(super) fn first_state(
     let halt = view.halt().map(|failed| failed.describe_halt(name));
     let has_repair = halt.is_none() && usable(current.variables.clone()).is_ok();
     match view.good.as_ref().filter(|good| good.variables.is_ok()) {
-        // Return `good`, not `current`: crash counts identify the state by the revision in `good`.
+        // Both have the same settings, but their revisions may differ. Return `good`, because crash
+        // counts refer to the settings by its revision.
         Some(good) if good.is_same_as(&current) => (good.clone(), None),
         Some(good) if has_repair && crashes.is_some_and(|count| count.is_loop_of(good)) => {
             let note =

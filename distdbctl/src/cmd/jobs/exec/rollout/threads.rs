@@ -38,7 +38,8 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 /// The capacity of each thread's event channel. A thread blocks while its channel is full.
 const EVENTS_MAX: usize = 2;
 
-/// How long a crash count is kept: longer than a supervisor usually waits before a restart.
+/// How long the cluster keeps a host's count of command crashes. The count must still exist when a
+/// supervisor such as systemd restarts `exec`, so this exceeds the usual restart delay.
 const CRASH_COUNT_TTL: Duration = Duration::from_secs(600);
 
 /// An eventfd with which the background threads wake the main thread when they have sent an event.
@@ -96,12 +97,13 @@ pub(super) fn watch(
     events
 }
 
-/// Executes the state machine's requests to the cluster, on a thread of its own.
+/// Reads and writes the rollout's keys for the rollout's state machine. It runs on its own thread,
+/// so that the main thread never waits for the cluster.
 pub(super) struct RequestServer {
     pub(super) store: RolloutStore,
     pub(super) observer: RolloutObserver,
-    /// The last state for which warnings about unusable keys were printed, so that they are not
-    /// repeated.
+    /// Identifies the last version of the settings whose unusable keys were warned about, so that
+    /// reading the same version again does not repeat the warnings.
     pub(super) warned_of: RolloutRecord,
     pub(super) has_reconnected: Arc<AtomicBool>,
     pub(super) style: StderrMessageStyle,
@@ -203,7 +205,8 @@ impl LockThread {
     }
 }
 
-/// Acquires the lock, and holds it until its lease ends or the pipe `unwanted` is closed.
+/// Acquires the rollout's lock `name`, and holds it until `lease` ends, or until the main thread
+/// asks for its release by closing the pipe `unwanted`.
 fn hold(
     lease: &mut HeldLease,
     name: Key,

@@ -27,7 +27,8 @@ impl RolloutMachine {
         }
     }
 
-    /// Prints why the current state is not being rolled out, unless that reason was just printed.
+    /// Prints why the newest settings are not being rolled out: they are unusable, or have failed.
+    /// The same reason is not printed twice in a row.
     pub(super) fn note_wait(&mut self) {
         let halt = self.view.halt().map(|failed| failed.describe_halt(&self.settings.name));
         let note = self.objection().map(|why| format!("{why}; {KEPT}")).or(halt);

@@ -4,21 +4,25 @@ use common::time::Time;
 
 use crate::cmd::jobs::exec::rollout::bookkeeping::RolloutTurn;
 
-/// The steps of a turn, from queueing for the rollout's lock to releasing it.
+/// The steps of one process's part in a rolling restart (its turn): it waits for the rollout's
+/// lock, restarts its command with the new settings, and releases the lock.
 #[derive(Debug)]
 pub(super) enum TurnPhase {
     Idle,
     Queued,
-    /// The process has held the lock since this time, and is checking its command's health.
+    /// The process acquired the rollout's lock at this time. It is checking its command's health
+    /// before it restarts the command.
     Checking(Time),
-    /// The process has held the lock since this time, and is reading the rollout again to see
-    /// whether it still needs the turn.
+    /// The process acquired the rollout's lock at this time. It is rereading the rollout's keys, to
+    /// see whether it still has to restart its command.
     Deciding(Time),
-    /// The process is writing the `trying` record.
+    /// The process is writing the rollout's key `trying`, which tells the other processes that it
+    /// is about to try the new settings.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
-    /// The turn is over. The process keeps the lock until the result is recorded, and a restarted
-    /// command has a health verdict. A sick process that has rolled back awaits no verdict.
+    /// The trial of the new settings is over, but the process keeps the rollout's lock until it has
+    /// stored the result, and knows the restarted command's health. It doesn't wait for the health
+    /// if the command was already sick and has been rolled back.
     Closing,
 }
 
@@ -26,9 +30,10 @@ pub(super) enum TurnPhase {
 pub(super) enum CommandPhase {
     Running,
     Restarting,
-    /// The command failed at its first start. Until this deadline, the process waits for a fresh
-    /// read, to see whether it can use the current state instead ([rule 1](super::super)).
+    /// The command failed at its first start. Until this deadline, the process waits for a new read
+    /// of the keys, to retry the command with the newest settings ([rule 1](super::super)).
     AwaitingRepair(Time),
-    /// The command has exited. Until this deadline, the process tries to record a pending result.
+    /// The command has exited. Until this deadline, `exec` delays its own exit to store the result
+    /// of its last restart in the cluster.
     Exited(Time),
 }

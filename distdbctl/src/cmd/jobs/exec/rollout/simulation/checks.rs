@@ -11,24 +11,28 @@ use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
 use crate::support::rollout::records::{RolloutRecord, StoredRecords};
 
-/// A process that can reach the store repeats a timed-out request within this time.
+/// The time that a process gets to store a failure in the cluster once it can reach the cluster. It
+/// is long enough to repeat a request that timed out.
 const RECORDING_MAX: Duration = Duration::from_secs(9);
 
-/// A turn that can't halt the rollout must end once its check has passed for this long.
+/// If a restart's failure could not stop the rollout, the process must accept the new settings once
+/// the health check has passed for this long, without waiting for `--min-healthy`.
 const HARMLESS_TURN_MAX: Duration = Duration::from_secs(3);
 
-/// A process that can reach the store and may skip its check begins its turn within this time after
-/// it gets the lock.
+/// After acquiring the rollout's lock, a sick process must restart its command within this time, if
+/// it can reach the store. It must not wait for another health check.
 const DECISION_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct PropertyChecker {
-    /// The states that have been `good`, or that a process started with because none was.
+    /// All settings that were ever marked as `good`, or that a process started with while none were
+    /// marked.
     once_good: BTreeSet<ModelSettings>,
-    /// What each process ran when it last stored its report.
+    /// By process name: the settings that its command ran with when the process last stored its
+    /// status report.
     pub(super) reported_states: BTreeMap<String, ModelSettings>,
-    /// For each machine whose last command exited with 0 at its start: the `good` record at that
-    /// time.
+    /// The machines whose last command exited with code 0 during startup. Each maps to the value
+    /// that the rollout's key `good` had at that time.
     quiet_exits: BTreeMap<usize, RolloutRecord>,
     /// When the cluster was last replaced.
     replaced_at: Option<Time>,
@@ -46,34 +50,41 @@ pub(super) struct ObservedProcess {
     has_check_passed: bool,
     has_check_ever_passed: bool,
     has_restarted: bool,
-    /// Whether the host was in a crash loop when the process started. The process may then count as
-    /// sick although its check passes.
+    /// Whether the command was in a crash loop on this host when the process started. The process
+    /// may then treat its command as sick although the health check passes.
     has_looped: bool,
-    /// The state of the process's last turn, and whether its check passed before that turn.
+    /// The new settings that the process last tried in the rollout, and whether its health check
+    /// passed before it tried them.
     turn: Option<(ModelSettings, bool)>,
     is_in_turn: bool,
-    /// Whether the process held the lock at its last request, and which state was halted then.
+    /// Whether the process held the rollout's lock when it sent its last request. `halted` has the
+    /// settings that were marked as failed at that time, if any.
     held_lock: bool,
     halted: Option<ModelSettings>,
-    /// The current state at the process's last read, and whether other processes wanted the lock.
+    /// What the process saw at its last read: the newest settings, and whether other processes held
+    /// or waited for the rollout's lock.
     saw: Option<(ModelSettings, bool)>,
-    /// A state whose failure the process still has to record, and when it failed.
+    /// Settings that have failed in this process, which it has yet to mark as `failed` in the
+    /// store, and the time of the failure.
     failure: Option<(ModelSettings, Time)>,
-    /// Whether the command exited at its first start, and has not been started again.
+    /// Whether the command exited during its first startup, and has not been restarted since.
     is_looping: bool,
     has_exited_with_zero: bool,
     good_at_start: Option<RolloutRecord>,
-    /// When the process last got the lock, and whether it has been sick ever since.
+    /// When the process last acquired the rollout's lock, and whether its command has been sick
+    /// ever since.
     grant: Option<(Time, bool)>,
     /// When the running check began, and when the last finished check began.
     check_begun_at: Time,
     last_check_begun_at: Time,
-    /// Whether the last check failed, later than `--check-timeout` after the command's start.
+    /// Whether the last health check failed although the command had already had `--check-timeout`
+    /// to start up.
     is_sick: bool,
     passing_since: Option<Time>,
-    /// How many checks have finished after the current turn could already have ended.
+    /// How many health checks have finished since the process could have accepted the new settings.
+    /// Such checks delay the rollout needlessly.
     needless_checks: u32,
-    /// The last state whose check has passed for `--min-healthy`.
+    /// The last settings with which the command's health check kept passing for `--min-healthy`.
     proven: Option<ModelSettings>,
 }
 
@@ -151,13 +162,14 @@ impl SimulatedFleet {
         }
     }
 
-    /// Drops the expectations that were based on the records of the replaced cluster.
+    /// Tells the property checker that the simulated cluster was replaced by a new one. The checker
+    /// forgets what it expected from the old cluster's keys `good` and `failed`.
     pub(super) fn on_cluster_replaced(&mut self) {
         self.checker.replaced_at = Some(self.now);
         self.checker.quiet_exits.clear();
         self.checker.once_good.extend(self.store.good());
-        // A process may treat the first keys of a new cluster as `good`, like one that starts
-        // there.
+        // Allow the new cluster's initial settings to be marked as `good`, because a process that
+        // starts in this cluster would use them too.
         self.checker.once_good.insert(self.store.current());
         for process in self.machines.iter_mut().filter_map(|machine| machine.process.as_mut()) {
             process.observed.failure = None;
@@ -242,7 +254,8 @@ impl SimulatedFleet {
             let Some(observed) = machine.process.as_ref().map(|process| &process.observed) else {
                 continue;
             };
-            // Replacing the cluster takes a turn's lock away, just as a loss of contact does.
+            // A process that has lost the lock can't stop others from restarting, so it is excused
+            // for a while. It loses the lock in a partition, and also when the cluster is replaced.
             let cut_until = machine.cut_until.max(self.checker.replaced_at.unwrap_or_default());
             let has_had_contact = cut_until + RECORDING_MAX * 4 < self.now;
             let is_unrecorded = observed.failure.is_some_and(|failure| failure.0 == settings);
@@ -262,8 +275,8 @@ impl SimulatedFleet {
         observed.has_restarted = true;
     }
 
-    /// Asserts that a process runs its check between getting the lock and its turn, unless its last
-    /// check failed.
+    /// Asserts that a process runs its health check after it acquires the rollout's lock and before
+    /// it restarts its command. A process whose last check failed is exempt.
     fn check_wait_for_check(&self, at: usize) {
         let machine = &self.machines[at];
         let observed = &machine.process.as_ref().unwrap().observed;
@@ -278,7 +291,8 @@ impl SimulatedFleet {
         );
     }
 
-    /// Checks a restart that does not begin a turn: a rollback, or the retry of a failed start.
+    /// Checks that machine `at` may restart its command for a reason other than a normal rollout
+    /// step: to roll back, or to retry a failed startup.
     fn check_restart(&mut self, at: usize) {
         let now = self.now;
         let process = self.process(at);
@@ -368,7 +382,8 @@ impl SimulatedFleet {
         self.checker.once_good.insert(good);
     }
 
-    /// Asserts that each failure is recorded in time, and forgets those that no longer need it.
+    /// Asserts that settings that failed in a process are marked as `failed` in the store in time.
+    /// Stops tracking a failure once it is marked or no longer matters.
     pub(super) fn check_recorded(&mut self) {
         for (at, machine) in self.machines.iter_mut().enumerate() {
             let Some(process) = &mut machine.process else { continue };
@@ -394,8 +409,8 @@ impl SimulatedFleet {
             let is_healthy =
                 self.passes_check(at, process.settings) && self.stays_up(process.settings);
             is_anyone_healthy |= is_healthy;
-            // A sick process doesn't halt the rollout, so it may stay behind if the current state
-            // makes its command exit.
+            // A process whose command was already sick never stops the rollout. So it may keep its
+            // old settings if the new ones make its command exit.
             let is_excused = !is_healthy && !self.stays_up(current);
             let may_be_restarting = !self.stays_up(process.settings);
             let is_done = process.settings == current || is_excused || may_be_restarting;

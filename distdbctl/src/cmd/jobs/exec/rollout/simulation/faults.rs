@@ -48,17 +48,20 @@ impl SimulatedFleet {
         }
     }
 
-    /// Runs until all temporary faults have ended, and every machine has had time for a turn.
+    /// Runs the simulation until all temporary faults have ended, and every machine has had time to
+    /// restart its command with the newest settings.
     pub(super) fn end_faults(&mut self) {
         self.run_for(Duration::from_millis(FAULT_MS_MAX));
         self.let_all_take_turns();
     }
 
-    /// Checks that a working change reaches every machine, even while their checks fail.
+    /// Rolls out settings that work, and checks that they reach every machine. In some runs, the
+    /// machines' health checks are already failing when the rollout begins.
     pub(super) fn repair(&mut self) {
         let is_incident = self.rng.random_bool(0.6);
         if is_incident {
-            // The incident's cause is either the settings, which the change fixes, or a dependency.
+            // Make the health checks fail, either because of the `good` settings, which the rollout
+            // will replace, or because a dependency of the service is down.
             let good = self.store.good().filter(|good| self.stays_up(*good));
             match good.filter(|_| self.rng.random_bool(0.5)) {
                 Some(good) => self.behaviors[good.value] = ServiceBehavior::FailsCheck,
@@ -75,7 +78,8 @@ impl SimulatedFleet {
         self.check_wait_ends();
     }
 
-    /// A machine misses one or two rollouts, and the latest state then fails on that machine alone.
+    /// Simulates a machine that is cut off during one or two rollouts. When it returns, the newest
+    /// settings fail on that machine alone.
     pub(super) fn return_after_absence(&mut self) {
         let at = self.rng.random_range(..self.machines.len());
         let missed = self.rng.random_range(0..6);
@@ -94,8 +98,8 @@ impl SimulatedFleet {
         self.check_all_repaired();
     }
 
-    /// Checks that the rollout ends even if the change kills each systemd unit some time after its
-    /// turn.
+    /// Rolls out settings that get each machine's whole systemd unit killed some time after its
+    /// restart. Checks that the rollout still ends, rather than restarting the machines for ever.
     pub(super) fn kill_units(&mut self) {
         let lifetime = self.up_to(FAULT_MS_MAX);
         self.change_to(ServiceBehavior::KillsUnit(lifetime));
@@ -105,9 +109,12 @@ impl SimulatedFleet {
         self.check_no_circling();
     }
 
-    /// Checks that a working change reaches every machine after the `good` state has stopped
-    /// working. Either commands exit at their start, as with a revoked password. Or all commands
-    /// crash while any machine runs that state, as when it exhausts a shared database.
+    /// Makes the settings that are marked `good` cause a crash loop, and checks that a fix still
+    /// reaches every machine. There are two kinds of crash loop:
+    ///
+    /// - Commands exit at startup, as with a revoked password.
+    /// - All commands crash while any machine has those settings, as if it exhausted a shared
+    ///   database.
     pub(super) fn repair_crash_loop(&mut self) {
         let Some(good) = self.store.good().filter(|good| *good == self.store.current()) else {
             return;
@@ -255,13 +262,13 @@ impl SimulatedFleet {
         self.behaviors[settings.value] == ServiceBehavior::CannotStart
     }
 
-    /// Decides after how long, and with which code, a command that starts now will exit; `None` if
-    /// it keeps running.
+    /// Returns the lifetime and the exit code of a simulated command that starts now with
+    /// `settings`, or `None` if it will keep running.
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         if processes.any(|process| Some(process.settings) == self.exhausting) {
-            // Use exit code 1: this long after the start, an exit with 0 would not count as a
-            // crash.
+            // Crash after 10 s with exit code 1. `exec` would take exit code 0 for a normal end,
+            // because the command's startup is over by then.
             return Some((Duration::from_secs(10), 1));
         }
         match self.behaviors[settings.value] {

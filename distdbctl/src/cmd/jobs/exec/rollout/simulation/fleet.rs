@@ -24,7 +24,7 @@ use crate::support::rollout::records::CrashCount;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// The simulated values of systemd's `RestartSec=` and, below, of `--timeout`.
+/// How long the simulated systemd waits before it restarts `exec`, as set by `RestartSec=`.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,8 +45,8 @@ pub(super) enum MachineOccurrence {
     /// The command exits. The fields are the number of its run, and the exit code.
     Exit(u64, u8),
     CheckEnds(u64),
-    /// The lock claim with this token arrives at the store. With `Grant` and `Loss`, the process
-    /// learns that the claim was granted or has ended.
+    /// A request for the rollout's lock arrives at the store. The field is its fencing token, which
+    /// `Grant` and `Loss` also carry when they tell the process that it has got or lost the lock.
     Claim(u64),
     Grant(u64),
     Loss(u64),
@@ -99,7 +99,8 @@ pub(super) struct SimulatedFleet {
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
     pub(super) waiter: Option<SimulatedWaiter>,
-    /// When the lock was last busy for so long that the simulated `wait rollout` must have noticed.
+    /// The last time at which the rollout's lock was in use, ignoring uses so brief that the polls
+    /// of `wait rollout` could miss them.
     pub(super) lock_busy_at: Time,
     lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
@@ -224,7 +225,8 @@ impl SimulatedFleet {
             | MachineOccurrence::Claim(_) => machine.frozen_until,
         };
         if waits_until > self.now {
-            // After a partition, the machines' links don't all recover at the same moment.
+            // Postpone the event until the machine can receive it. After a partition, add up to 1 s
+            // at random, because the machines' links don't all recover at the same moment.
             let spread = if machine.frozen_until < waits_until { 1_000 } else { 0 };
             let delay = waits_until.since(self.now) + self.up_to(spread);
             return self.after(delay, at, what);
@@ -489,7 +491,7 @@ impl SimulatedFleet {
             self.lapses.entry(token).or_insert(self.now + LOCK_TTL);
         }
         self.stop_renewing_report(at);
-        // After the outage the watch restarts, which the process sees as a change.
+        // When the partition ends, the process's watch reconnects, which yields a `Changed` event.
         if self.machines[at].process.is_some() {
             self.after(duration, at, MachineOccurrence::Event(RolloutEvent::Changed));
         }
@@ -505,8 +507,8 @@ impl SimulatedFleet {
         for at in 0..self.machines.len() {
             let process = self.machines[at].process.as_mut();
             if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
-                // Use an impossible token, because the new cluster may issue the old one to another
-                // process.
+                // Report the loss under a token that is never issued. The new cluster may give the
+                // old token to another process, and the two must not be confused.
                 *claim = u64::MAX - at as u64;
                 let loss = MachineOccurrence::Loss(*claim);
                 self.soon(at, loss);
@@ -521,7 +523,8 @@ impl SimulatedFleet {
         };
         let ended = self.store.claims.remove(rank);
         if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
-            // `wait rollout` counts the lock as free only from the first read that shows this.
+            // The lock was in use for so long that a poll of `wait rollout` must have seen that. So
+            // `wait rollout` can't count the lock as free from any earlier time.
             self.lock_busy_at = self.now;
         }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);

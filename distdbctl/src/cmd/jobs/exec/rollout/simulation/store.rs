@@ -20,15 +20,17 @@ use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 
-/// A restore skips a range of revisions. The model still serves reads in that range if they are
-/// this close to the next write, as a real node does with a larger margin and range.
+/// A restore from a backup skips a range of revisions. A read at a skipped revision fails as
+/// compacted, unless it is less than this many revisions before the next write. A real node does
+/// the same, with larger numbers.
 const GAP_MARGIN: u64 = 100;
 
 /// The model of the keys below the prefix. `value` selects how the simulated service behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ModelSettings {
     pub(super) value: usize,
-    /// Whether a second key exists, so that some changes consist only of a deletion.
+    /// Whether the optional key `EXTRA` exists. It lets the simulation change the settings by only
+    /// deleting a key.
     pub(super) has_extra: bool,
     pub(super) is_invalid: bool,
 }
@@ -66,15 +68,18 @@ pub(super) struct ModelStore {
     cluster: u64,
     revision: u64,
     floor: u64,
-    /// The revisions that restores have skipped.
+    /// The ranges of revisions that never existed, because a restore from a backup jumped over
+    /// them.
     gaps: Vec<Range<u64>>,
     /// The revisions at which any key was written or deleted.
     writes: BTreeSet<u64>,
-    /// The settings after each change, by revision, with the highest `mod_revision` of their keys.
+    /// Maps the revision of each change to the resulting settings, and to the highest
+    /// `mod_revision` among the keys that hold those settings.
     history: BTreeMap<u64, (ModelSettings, u64)>,
     /// The revision of the last write to the key that holds [`ModelSettings::value`].
     value_written_at: u64,
-    /// Each version of the key `good`; `None` for a deletion.
+    /// The values of the rollout's key `good`, by the revision of their write; `None` for a
+    /// deletion.
     good_history: BTreeMap<u64, Option<RolloutRecord>>,
     pub(super) stored: StoredRecords,
     /// The processes' reports, by process name.
@@ -89,7 +94,8 @@ impl ModelStore {
         Self { cluster, revision, ..Self::default() }
     }
 
-    /// Returns a new cluster that is restored from this one. Its revisions continue at `next`.
+    /// Simulates restoring a backup of this store into a new cluster with the id `cluster`. The new
+    /// cluster's revision jumps to `next`, and nobody holds or waits for its lock.
     pub(super) fn restored(mut self, cluster: u64, next: u64) -> Self {
         let last_write = self.writes.last().unwrap();
         self.gaps.push(last_write + 1..next);
@@ -129,13 +135,14 @@ impl ModelStore {
     }
 
     pub(super) fn is_change(&self, revision: u64) -> bool {
-        // A change just before a restore's gap may be identified by a revision after the gap.
+        // A restore skips a range of revisions. The last change before the restore may be known by
+        // a revision after that range, so accept all such revisions.
         let follows_gap = self.gaps.iter().any(|gap| gap.end <= revision);
         self.history.contains_key(&revision) || revision <= self.floor || follows_gap
     }
 
-    /// Returns the settings that a record names; `None` if it is from another cluster, or a restore
-    /// has skipped its revision.
+    /// Returns the settings that `record`, a value of `good`, `trying` or `failed`, refers to by
+    /// revision. Returns `None` if that revision is from another cluster, or a restore skipped it.
     pub(super) fn named_by(
         &self,
         record: &RolloutRecord,
@@ -150,15 +157,16 @@ impl ModelStore {
         self.named_by(self.stored.records.good.as_ref()?, self.stored.mod_revisions[0])
     }
 
-    /// Returns the state that `good` named before its present one, even if that is compacted.
+    /// Returns the settings that were marked as `good` before the ones that are marked now, even if
+    /// their revision is compacted.
     pub(super) fn previous_good(&self) -> Option<ModelSettings> {
         let versions = self.good_history.iter().rev();
         let mut states = versions.map(|(at, record)| self.named_by(record.as_ref()?, *at));
         states.find(|state| *state != self.good())?
     }
 
-    /// Whether `failed` names the current state, and a process can still tell that despite
-    /// compaction.
+    /// Whether the rollout is stopped: the current settings are marked as `failed`, and compaction
+    /// has left enough history for any process to see that.
     pub(super) fn is_halted(&self) -> bool {
         self.stored.records.failed.as_ref().is_some_and(|failed| {
             let is_unchanged = self.history.range(failed.revision + 1..).next().is_none();
@@ -167,8 +175,8 @@ impl ModelStore {
         })
     }
 
-    /// Whether `failed` names the current state, even if only a process that read it before a
-    /// compaction can tell.
+    /// Whether the current settings are marked as `failed`. Unlike [`Self::is_halted`], this is
+    /// true even if compaction has removed the history that a new process needs to see that.
     pub(super) fn is_failed_current(&self) -> bool {
         let failed = self.stored.records.failed.as_ref();
         let named = failed.and_then(|failed| self.named_by(failed, self.stored.mod_revisions[2]));

@@ -10,10 +10,10 @@ use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::progress::{ProgressTracker, RolloutProgress};
 use crate::support::rollout::records::ReportedHealth;
 
-/// The `--timeout` of the simulated `wait rollout`.
+/// The time after which the simulated command `wait rollout` gives up, as set by `--timeout`.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A process updates its report within this time after it regains contact with the store.
+/// After a partition ends, a process updates its status report in the store within this time.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
 
 pub(super) struct SimulatedWaiter {
@@ -21,7 +21,7 @@ pub(super) struct SimulatedWaiter {
     began_at: Time,
     pub(super) look_at: Time,
     warnings: Vec<String>,
-    /// The processes that were behind when the wait first read the rollout.
+    /// The processes that still had old settings when `wait rollout` made its first read.
     lagged: Option<Vec<String>>,
 }
 
@@ -79,7 +79,8 @@ impl SimulatedFleet {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
             let Some(listed) = self.store.reports.get(&process.name) else { continue };
-            // A restore brings back an old report, until the process renews it.
+            // Skip a process whose status report may be stale: it was recently cut off, or the
+            // report came from a restored backup and has not been renewed since.
             let is_renewed = listed.expires_at.is_none();
             let is_heard = is_renewed && machine.cut_until + REPORT_DELAY_MAX < self.now;
             if process.settings == current || !is_heard || process.is_signalled {

@@ -49,9 +49,11 @@ struct StorePair {
     daemon: Daemon,
     real: RolloutStore,
     model: ModelStore,
-    /// The revisions at which to read: those around each change.
+    /// The revisions at which reads from the model and the real node are compared: the revision of
+    /// each change, and its two neighbors.
     revisions: Vec<u64>,
-    /// The current state before the last change.
+    /// The keys below the prefix as they were before the last change, to test whether the model and
+    /// the real node both detect that change.
     earlier_state: Option<PrefixState>,
 }
 
@@ -152,7 +154,8 @@ impl StorePair {
         assert_same("records", real.read_records(), model.read_records());
         assert_same("lock", real.read_lock(), model.read_lock());
         assert_same("processes", real.read_processes(), model.read_processes());
-        // Don't compare the variables: the model names them without the prefix.
+        // Compare the keys, but not the environment variables derived from them, because the model
+        // omits the prefix from the variables' names.
         let keys = |state: PrefixState| (state.revision, state.written_at, state.values);
         assert_same("state", real.read_state(None).map(keys), model.read_state(None).map(keys));
         if let Some(state) = self.earlier_state.replace(model.read_state(None).unwrap()) {
