@@ -72,9 +72,9 @@ pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
     runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
-    /// Whether to deliver each batch completely, even beyond `--count`. This is set while
-    /// `--initial` delivers the existing keys, because a cursor file can't record a position among
-    /// them.
+    /// Whether to deliver each batch completely, even beyond `--count`. With `--cursor`, this is
+    /// set while `--initial` delivers the existing keys, because the cursor file can't record a
+    /// position among them.
     pub(super) is_indivisible: bool,
 }
 

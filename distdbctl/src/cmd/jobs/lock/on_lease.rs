@@ -173,8 +173,8 @@ impl LockWaiter<'_> {
     }
 
     /// Fails if the user asked for an exclusive lock, but the lock now has several holders. That
-    /// happens if an earlier run locked it on the same lease with `--shared` or `--slots`. The node
-    /// then returns the earlier token, and its reply does not show that the lock is shared.
+    /// can happen if an earlier run locked it on the same lease with `--shared` or `--slots`. The
+    /// node then returns the earlier token, and its reply does not show that the lock is shared.
     fn check_exclusive(&self) -> Result<(), CliError> {
         let LockSpec { name, sharing, .. } = self.spec;
         if *sharing != Sharing::Exclusive {

@@ -86,9 +86,8 @@ impl FreeItemSearch<'_> {
         self.list_except(&IdRange { start: end, end: None }, &[])
     }
 
-    /// Returns the id that follows the newest item that a worker has taken; all items from there on
-    /// are free. Returns `None` if the caller must list the items instead of bisecting by key
-    /// counts.
+    /// Returns the id that follows the last taken item of the queue; all items from there on are
+    /// free. Returns `None` if no item is taken, or if bisecting by key counts is not possible.
     fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
         // Bisecting compares key counts from several requests, so they must all read one revision.
         if self.revision.is_none() {

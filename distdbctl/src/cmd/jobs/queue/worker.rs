@@ -31,7 +31,8 @@ use crate::term::output::CliOutputStreams;
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// After this many consecutive failures of its command, a queue worker starts to pause between
-/// items. It equals the default of `--tries`, so one bad item can't explain further failures.
+/// items. It equals the default of `--tries`, so further failures are probably not caused by one
+/// bad item.
 const FAILURES_AT_FULL_SPEED: u32 = 5;
 
 /// The default of `--max-pause`. It does not apply with `-n`, because a script is then waiting for

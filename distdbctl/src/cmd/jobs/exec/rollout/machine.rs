@@ -65,8 +65,8 @@ pub(super) struct RolloutMachine {
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// Until this time, an exit of the command counts as a failed startup. It is `None` until the
-    /// command is first judged healthy or sick; an exit then counts as a failed startup too.
+    /// Until this time, an exit of the command counts as a failed startup. `None` means that the
+    /// startup is not over either, because the command was not yet judged healthy or sick.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
@@ -174,7 +174,7 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // The reply is older than the lock's TTL, as after this process was frozen. The lock may
+        // The reply took as long as the lock's TTL, as when this process was frozen. The lock may
         // have expired and the data may be stale, so don't begin a restart based on it.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
@@ -204,7 +204,7 @@ impl RolloutMachine {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.is_sent = false;
         }
-        // Give up the planned restart. That also deletes the key `trying` if it was written anyway.
+        // Give up the restart. Its key `trying` must go, as a failed write may have stored it.
         if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }

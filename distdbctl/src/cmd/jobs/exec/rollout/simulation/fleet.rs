@@ -24,7 +24,8 @@ use crate::support::rollout::records::CrashCount;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// How long the simulated systemd waits before it restarts `exec`, as set by `RestartSec=`.
+/// The simulated values of systemd's `RestartSec=` (`RESTART_PAUSE`), and of the flag `--timeout`
+/// of `exec` (`REQUEST_TIMEOUT`).
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
