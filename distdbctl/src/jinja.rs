@@ -51,9 +51,9 @@ const STEPS_MAX: u64 = 5_000_000;
 /// The longest text that a template may produce; far more than a configuration file needs.
 const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The most evaluations that may guess the values of unread keys. One is enough if key names don't
-/// depend on values, and two if they come from a list. After these, the remaining keys are read one
-/// at a time.
+/// The most trial evaluations of a template. A trial uses dummy values for unread keys, to learn
+/// which keys to fetch together. One trial is enough if key names don't depend on values, and two
+/// if the names come from a list. After the last trial, the remaining keys are read one at a time.
 const GUESSING_ROUNDS_MAX: usize = 3;
 
 /// A parsed Jinja template, which has passed the checks of its syntax and names.
@@ -132,8 +132,9 @@ impl JinjaTemplate {
         (self.check_suspect_prefixes(&snapshot).and(filled), snapshot)
     }
 
-    /// Fails if a suspect prefix was read and has no keys. A prefix that has once had keys is
-    /// evidently intended, and is not checked again.
+    /// Fails if the template has called `keys()` with a prefix that looks like a mistake, and no
+    /// key has that prefix. A prefix that has once had keys is evidently intended, and is not
+    /// checked again.
     fn check_suspect_prefixes(
         &mut self,
         snapshot: &LazyKeyValueSnapshot,
@@ -154,8 +155,9 @@ impl JinjaTemplate {
         names.filter_map(|argument| Key::try_from(argument.text.as_str()).ok())
     }
 
-    /// Evaluates the template until an evaluation has guessed no value, and returns that one's
-    /// result.
+    /// Evaluates the template with the real values of all keys that it uses. The first evaluations
+    /// may use dummy values for unread keys, to learn which keys to fetch together. A result that
+    /// used a dummy value is discarded.
     fn evaluate_exactly(
         &self,
         snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,

@@ -101,8 +101,8 @@ struct DotenvValue<'a> {
     bytes: Vec<u8>,
     /// Whether the value has something like `$NAME`, which another program would have expanded.
     has_variable: bool,
-    /// Whether the value has a backslash that was kept for a regular expression, but that a shell
-    /// would have removed.
+    /// Whether the value has a backslash that a shell would remove. This parser keeps it, because
+    /// it probably belongs to a regular expression.
     has_escape: bool,
 }
 

@@ -16,7 +16,8 @@ pub(crate) struct ImportEntry {
     pub(crate) line: u64,
     pub(crate) key: Key,
     pub(crate) value: Value,
-    /// The mode that the key had when it was exported, if the input says so.
+    /// The key's consistency mode (such as raft or causal) at the time of the export, if the input
+    /// states it.
     pub(crate) mode: Option<Mode>,
     pub(crate) element: bool,
     pub(crate) ttl_ms: Option<u64>,

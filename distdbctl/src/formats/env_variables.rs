@@ -27,9 +27,9 @@ const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE 
     LISTMAX LOGCHECK MAILCHECK OPTIND RANDOM SAVEHIST SECONDS SHLVL SRANDOM TRY_BLOCK_ERROR \
     TRY_BLOCK_INTERRUPT UID ZLE_RPROMPT_INDENT";
 
-/// Variables that only zsh evaluates as arithmetic, and only later, not while it reads the file.
-/// Ordinary programs have settings with these names, so a plain word is allowed as the value,
-/// unless the same file defines that word as a variable.
+/// Variables whose values zsh evaluates as arithmetic, which can run a command. It does so when it
+/// uses them, not while it reads the .env file. Ordinary programs have settings with these names,
+/// so a plain word is allowed as the value, unless the same file defines that word as a variable.
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
 /// Variables for prompts and messages, in whose values an interactive shell may substitute

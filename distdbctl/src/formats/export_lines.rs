@@ -16,8 +16,8 @@ pub(crate) const TTL_MS_MIN: u64 = 1_000;
 pub(crate) struct ExportLine {
     #[serde(flatten, serialize_with = "key_field")]
     pub(crate) key: Key,
-    /// The key's mode. Only exports have this field, so it also tells `import` to expect an
-    /// `ExportTrailer`.
+    /// The key's consistency mode, such as raft. Only exports have this field, so `import` takes it
+    /// as a sign that the input must end with an `ExportTrailer` line.
     pub(crate) mode: Mode,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) element: bool,
@@ -60,6 +60,6 @@ fn key_field<S: Serializer>(key: &Key, to: S) -> Result<S::Ok, S::Error> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ExportTrailer {
     pub(crate) end: bool,
-    /// The number of lines before this trailer.
+    /// The number of lines in the export before this last line.
     pub(crate) lines: u64,
 }

@@ -18,14 +18,15 @@ pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 /// A kind of problem with an imported key that deserves a warning, but does not stop the import.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImportWarning {
-    /// The input was recognized as another store's, and decoded from base64. The text is that
-    /// store's name for `--from`.
+    /// The input was recognized as a dump of another store, such as etcd, and so was decoded from
+    /// base64. The string is the value of `--from` for that store.
     Decoded(&'static str),
     Moved {
         from: Mode,
         to: Mode,
     },
-    /// Keys of another mode were stored in a cluster that has only broadcast mode.
+    /// Keys that were exported from raft or causal mode were stored in broadcast mode, because this
+    /// cluster has no other mode.
     MovedForGood {
         from: Mode,
     },

@@ -33,8 +33,9 @@ impl<'a> OrderedJsonObject<'a> {
             .any(|field_name| names.iter().any(|name| name.eq_ignore_ascii_case(field_name)))
     }
 
-    /// Converts the field names to lower case, unless the object already has a lower-case key and
-    /// value. Consul's HTTP API and PowerShell write `Key` and `Value`.
+    /// Converts the field names to lower case, because Consul's HTTP API and PowerShell write `Key`
+    /// and `Value`. Does nothing if the object already has the fields `key` and `value` (or
+    /// `value_b64`).
     pub(crate) fn lower_names(&mut self) {
         let has = |name| self.names().any(|field_name| field_name == name);
         if !has("key") || !(has("value") || has("value_b64")) {

@@ -7,8 +7,8 @@
 /// The words that begin a tag with arguments in Handlebars and in Go's templates.
 const KEYWORDS: &str = "block define else env if lookup log range template unless with";
 
-/// Returns an error message if `tag` looks like another template language's syntax rather than a
-/// key.
+/// Returns an error message if the contents of a `{{...}}` tag look like the syntax of another
+/// template language, such as Handlebars, rather than like the name of a key.
 pub(crate) fn in_key(tag: &str, is_in_block: bool) -> Option<String> {
     let is_one_of = |words: &str, word| words.split(' ').any(|listed| listed == word);
     if tag.starts_with('!') || tag.starts_with("/*") {

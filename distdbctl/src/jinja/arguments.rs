@@ -75,8 +75,8 @@ impl JinjaCallArgument {
         self.given.as_ref().map_or(default, Value::is_true)
     }
 
-    /// Returns the argument as a width or count. It is limited, because a text of that length may
-    /// be created.
+    /// Returns the argument as a width or count. Fails above `TEXT_BYTES_MAX`, because the filter
+    /// may allocate a text of that length.
     pub(super) fn size(&self) -> Result<usize, Error> {
         let size = Some(self.value()?).filter(|value| value.is_integer()).and_then(Value::as_usize);
         let size = size.filter(|size| *size <= TEXT_BYTES_MAX);

@@ -23,7 +23,8 @@ use crate::jinja::{methods, operators, prefix_map, range, string_format};
 /// call.
 pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
-/// The name and function of a filter that accepts undefined values, or calls other filters.
+/// The name and function of a Jinja filter that gets MiniJinja's `State` and unchecked arguments,
+/// because it accepts undefined values or calls other filters.
 type StatefulJinjaFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
 const TABLES: [&[NamedJinjaFilter]; 8] = [

@@ -19,14 +19,16 @@ use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
-/// The names of all functions and variables that [`add`] defines.
+/// The names of the functions and variables that distdb provides to Jinja templates.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
-/// The guess for a value that was not read yet. It is valid as a number, a boolean and JSON.
+/// The dummy value of an unread key during a trial evaluation, which only finds out which keys a
+/// template needs. It is valid as a number, a boolean and JSON.
 const GUESSED_VALUE: &str = "0";
 
-/// Adds the functions and variables to an environment. If `has_guessed` is given, the functions may
-/// guess the values of unread keys, and set that flag when they do.
+/// Adds distdb's template functions and variables, such as `key` and `node`, to a MiniJinja
+/// environment. If `has_guessed` is given, the functions may return dummy values for keys that were
+/// not read yet, and set that flag when they do.
 pub(super) fn add(
     to: &mut Environment<'_>,
     snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
@@ -47,7 +49,8 @@ pub(super) fn add(
     }
 }
 
-/// Gives a template's functions access to the snapshot of keys, which outlives the evaluation.
+/// Reads keys for the template functions `key`, `exists` and `keys`. It holds the snapshot of the
+/// keys weakly, since the snapshot outlives the template's evaluation.
 #[derive(Clone)]
 struct TemplateKeyReader {
     snapshot: Weak<Mutex<LazyKeyValueSnapshot>>,
@@ -84,8 +87,9 @@ impl TemplateKeyReader {
         self.with_snapshot(&selection, |snapshot| snapshot.values().contains_key(name))
     }
 
-    /// The function `keys`. Only the first call for a prefix builds its map, and takes a step for
-    /// each entry.
+    /// The template function `keys`, which returns a map of the keys with `prefix`. The map is
+    /// cached, so only the first call for a prefix counts its entries against the limit on
+    /// evaluation steps.
     fn keys(&self, state: &State<'_, '_>, prefix: &str) -> Result<Value, Error> {
         let mut prefix_maps = self.prefix_maps.lock().expect("no holder panics");
         if let Some(map) = prefix_maps.get(prefix) {
@@ -111,9 +115,10 @@ impl TemplateKeyReader {
         Ok(map)
     }
 
-    /// Whether to guess the values of `selection` instead of reading them. A single key is
-    /// announced to the snapshot, to be read together with others later. After one guess, this
-    /// evaluation reads nothing more, because the template may not really need it.
+    /// Whether the template gets a dummy value for `selection` instead of the real one. An unread
+    /// single key is queued, to be fetched later together with others. After the first dummy value,
+    /// this evaluation reads nothing more from the node, because the template may not need those
+    /// keys once it has the real value.
     fn guesses(&self, selection: &Selection) -> bool {
         let Some(has_guessed) = &self.has_guessed else { return false };
         let shared = self.snapshot.upgrade().expect("it outlives the evaluation");
@@ -165,8 +170,9 @@ fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     Err(raise(RenderError::Template(failure.into())))
 }
 
-/// Returns the default that a call gives as its second argument, or as `default=`. MiniJinja's
-/// optional arguments can't be used, because they would drop a `none`.
+/// Returns the default value in a template's call `key(name, default)` or `key(name, default=...)`.
+/// MiniJinja's optional arguments can't be used for this, because they treat `none` as a missing
+/// argument.
 fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
     match rest {
         [] => Ok(None),
@@ -189,7 +195,8 @@ fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
     text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
 }
 
-/// Wraps a [`RenderError`] in a MiniJinja error, which ends the evaluation.
+/// Wraps a [`RenderError`] in a MiniJinja error, so that a template function can abort the
+/// evaluation with it.
 fn raise(error: RenderError) -> Error {
     invalid(error.to_string()).with_source(error)
 }

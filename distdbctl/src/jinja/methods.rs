@@ -28,19 +28,24 @@ pub(super) fn is_map_method(name: &str) -> bool {
 const LIST_METHODS: [&str; 10] =
     ["append", "clear", "copy", "count", "extend", "insert", "pop", "remove", "reverse", "sort"];
 
-/// Whether `VALUE.name` could be a method in Python, and so needs [`check_field`]. The check counts
-/// against the step limit, so the common `loop.index` is exempt.
+/// Whether Python could resolve a template's `VALUE.name` to a method instead of a field, so that
+/// [`check_field`] must run. `index` is exempt: `loop.index` is common, and each check counts
+/// against the limit on evaluation steps.
 pub(super) fn may_hide_field(name: &str) -> bool {
     name != "index" && (exists(name) || is_map_method(name) || LIST_METHODS.contains(&name))
 }
 
-/// The `purpose` that marks a value as being assigned to a variable, rather than tested.
+/// The value of the parameter `purpose` of [`check_field`] when the template assigns `VALUE.name`
+/// to a variable. Any other `purpose` is the name of a Jinja test.
 pub(super) const STORED: &str = "=";
 
-/// Handles `value.name` where Python would find a method, but the author probably means a field.
-/// Returns a map whose `name` is a dummy method, to be read in place of `value`. The substitution
-/// must be harmless: either the test `purpose` gives the same result for the field and the method,
-/// or a missing field is only stored. Otherwise, this returns `None`.
+/// Imitates Python for a template's `value.name` where `name` is a method, such as `items`, but the
+/// author probably means a field. Returns a map to read in place of `value`, in which `name` is a
+/// dummy method.
+///
+/// Returns `None` unless the mix-up is harmless. It is harmless if the Jinja test named by
+/// `purpose` gives the same result for the field and the method, or if the field is missing and the
+/// result is only assigned to a variable.
 pub(super) fn stand_in(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -61,8 +66,9 @@ pub(super) fn stand_in(
     is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
 }
 
-/// Returns the value from which to read the field `name`. Fails if `VALUE.NAME` would be a method
-/// in Python, and that makes a difference.
+/// Checks a template's `value.name`, and returns the value from which to read the field `name`.
+/// Fails if Python would find a method of that name instead of the field, and this could change the
+/// result.
 pub(super) fn check_field(
     state: &mut State<'_, '_>,
     value: &Value,

@@ -10,7 +10,8 @@ use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
 use crate::jinja::{methods, prefix_map, range};
 
-/// The slot number that tells MiniJinja not to cache the lookup of a filter or test.
+/// The cache slot to put into an `ApplyFilter` or `PerformTest` instruction so that MiniJinja looks
+/// up the filter or test by name each time.
 pub(super) const UNCACHED: u8 = !0;
 
 // The names of the internal filters. They are not identifiers, so no template can call them.
@@ -44,15 +45,17 @@ pub(super) fn add(to: &mut Environment<'_>) {
             });
         }
     }
-    // This filter checks a chained comparison, and returns its operands to be unpacked onto the
-    // stack.
+    // This filter runs before `a < b` in a chain such as `a < b < c`, and fails if Python can't
+    // order the two operands. It returns them as a list, which the next instruction unpacks onto
+    // the stack.
     to.add_filter(CHAIN, |state: &State<'_, '_>, left: &Value, right: &Value| {
         order(state, left, right).map(|_| vec![right.clone(), left.clone()])
     });
     to.add_filter(IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
         is_in(state, &defined(state, item)?, all)
     });
-    // This filter returns the result of `in`, and the left operand of the next chained comparison.
+    // This filter evaluates `a in b` in a chain such as `a in b == c`. It returns the result, and
+    // also `b`, which the next comparison needs as its left operand.
     to.add_filter(CHAIN_IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
         is_in(state, &defined(state, item)?, all)
             .map(|is_found| vec![Value::from(is_found), all.clone()])
@@ -86,7 +89,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(INDEX, check_item);
 }
 
-/// Checks the operands of `all[index]`, and returns them in reverse order for the stack.
+/// Checks that a template's `all[index]` means the same as in Python. Returns the operands in
+/// reverse order, to be unpacked onto MiniJinja's stack.
 fn check_item(
     state: &mut State<'_, '_>,
     all: Value,
@@ -101,8 +105,9 @@ fn check_item(
     Ok(vec![index, all])
 }
 
-/// Checks the operands of a slice. Returns them in reverse order for the stack, and then the sliced
-/// value for the filter [`LIKE`].
+/// Fails if Python would refuse the slice `all[start:end:step]`. Returns the operands in reverse
+/// order, to be unpacked onto MiniJinja's stack. A copy of `all` comes last, from which the filter
+/// [`LIKE`] learns whether to mark the result as safe for HTML.
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
@@ -113,8 +118,9 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// Checks the operands of `+`. Returns them in reverse order for the stack, and then any markup
-/// among them for the filter [`LIKE`].
+/// Fails if Jinja2 would escape an operand of `left + right` for HTML. Returns the operands in
+/// reverse order, to be unpacked onto MiniJinja's stack. Last comes an operand that is marked as
+/// safe for HTML, if any, so that the filter [`LIKE`] can mark the sum too.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
@@ -124,7 +130,8 @@ fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Val
     Ok(vec![right, left, markup.into()])
 }
 
-/// Checks the operands of `*`, and returns them in reverse order for the stack.
+/// Fails if `left * right` repeats a string or list by a float, which Python refuses. Returns the
+/// operands in reverse order, to be unpacked onto MiniJinja's stack.
 fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
     let both = vec![right, left];
     if both.iter().any(|operand| python::as_float(operand).is_some())

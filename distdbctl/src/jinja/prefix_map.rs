@@ -21,7 +21,8 @@ struct PrefixMap {
 #[derive(Debug)]
 struct PrefixList {
     items: Vec<Value>,
-    /// For the list of names: the map's entries, in which a name is found without a search.
+    /// If this list holds the names of a [`PrefixMap`], that map's entries. They let `name in list`
+    /// use a lookup instead of a linear search.
     entries: Option<DynObject>,
 }
 
@@ -33,23 +34,27 @@ pub(super) fn of(pairs: Vec<(Value, Value)>) -> Value {
     Value::from_object(PrefixMap { entries, names, values })
 }
 
-/// The result of the method `keys`, if `map` comes from [`of`].
+/// Evaluates `map.keys()` if `map` is a result of the template function `keys`. Returns `None` for
+/// any other value.
 pub(super) fn names(map: &Value) -> Option<Value> {
     map.downcast_object_ref::<PrefixMap>().map(|map| map.names.clone())
 }
 
-/// The result of the method `values`, if `map` comes from [`of`].
+/// Evaluates `map.values()` if `map` is a result of the template function `keys`. Returns `None`
+/// for any other value.
 pub(super) fn values(map: &Value) -> Option<Value> {
     map.downcast_object_ref::<PrefixMap>().map(|map| map.values.clone())
 }
 
-/// The result of the filter `list`, if `value` is a map from [`of`], or one of its lists.
+/// Evaluates `value | list` without copying, if `value` is a result of the template function
+/// `keys`, or the list of its names or values. Returns `None` for any other value.
 pub(super) fn as_list(value: &Value) -> Option<Value> {
     let is_list = value.downcast_object_ref::<PrefixList>().is_some();
     if is_list { Some(value.clone()) } else { names(value) }
 }
 
-/// Whether `item` is in `list`, if that is the result of [`names`].
+/// Evaluates `item in list` by a lookup, if `list` holds the names of a map from the template
+/// function `keys`. Returns `None` for any other list.
 pub(super) fn contains(list: &Value, item: &Value) -> Option<bool> {
     let entries = list.downcast_object_ref::<PrefixList>()?.entries.as_ref()?;
     Some(item.as_str().is_some() && entries.get_value(item).is_some())

@@ -9,9 +9,11 @@ use crate::formats::tree::DEPTH_MAX;
 use crate::jinja::arguments::invalid;
 use crate::jinja::range::is_range;
 
-/// Returns `value`, or fails if it or any part of it is undefined. The undefined result of an `if`
-/// without `else` becomes an empty string. This check charges steps for walking the value and
-/// limits its depth, so later walks need do neither.
+/// Returns `value`, or fails if it or any part of it is undefined. As an exception, the undefined
+/// result of `a if b` without `else` becomes an empty string.
+///
+/// This also limits the value's depth, and counts its size against the template's limit on
+/// evaluation steps. Code that traverses the value afterwards can skip both.
 pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     if value.is_undefined() {
         return minijinja::filters::string(state, value);
@@ -133,8 +135,8 @@ pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
 
 fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    // `escape_debug` escapes the same characters as Python, plus a leading combining mark, which
-    // the space prevents.
+    // Rust's `escape_debug` leaves the same characters unescaped as Python's `repr`, except that it
+    // escapes a combining mark at the start of a string. The leading space avoids that case.
     let is_printable = |character: char| format!(" {character}").escape_debug().count() == 2;
     let escaped = text.chars().map(|character| match character {
         '"' | '\'' if character != quote => character.to_string(),
@@ -187,8 +189,9 @@ pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
     )))
 }
 
-/// Sorts `pairs` stably by their first elements. Sorting needs a total order, so this uses
-/// MiniJinja's, and then checks that Python's order agrees.
+/// Sorts `pairs` stably by their first elements, and fails if Python would not sort them that way.
+/// Python can't compare all values, but `sort_by` needs a total order. So this sorts by MiniJinja's
+/// order, and then checks each adjacent pair by Python's.
 pub(super) fn sort(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
     let directed = |ordering: Ordering| if is_reversed { ordering.reverse() } else { ordering };
     pairs.sort_by(|left, right| directed(left.0.cmp(&right.0)));

@@ -8,10 +8,10 @@ use minijinja::{Error, Value};
 
 use crate::jinja::arguments::invalid;
 
-/// The value that `range` returns.
+/// The value that the template function `range` returns.
 ///
-/// Invariant: ranges with the same numbers have the same fields, because MiniJinja compares such
-/// objects by their text.
+/// Invariant: two ranges that yield the same numbers have identical fields. MiniJinja compares such
+/// objects by their text, so they would otherwise be unequal.
 #[derive(Debug)]
 struct PythonRange {
     start: isize,

@@ -24,8 +24,9 @@ static BRACES: LazyLock<Regex> = LazyLock::new(|| {
         .expect("it is well-formed")
 });
 
-/// The filter `format`, which also implements `%` on strings. Surplus values are an error;
-/// otherwise `key("n") % 2` would silently return the key's value.
+/// The filter `format`, which also implements `%` on strings. It fails if there are more values
+/// than placeholders. Otherwise `key("n") % 2`, meant as arithmetic, would silently return the
+/// key's text.
 pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     let (pattern, values) = arguments.split_first().ok_or(ErrorKind::MissingArgument)?;
@@ -95,11 +96,12 @@ fn in_format(state: &mut State<'_, '_>, value: &Value, format: &str) -> Result<S
     }
     let sizes = format.rsplit(['<', '>', '^', '=']).next().unwrap_or_default();
     let is_supported = if value.as_str().is_some() {
-        // With `{:03}`, Python turns the string "4" into 400, but MiniJinja pads it with blanks.
+        // Refuse zero padding of a string. With `{:03}`, Python turns "4" into "400", but MiniJinja
+        // pads it with blanks.
         !sizes.starts_with('0')
     } else {
-        // With a precision but no type, Python and MiniJinja switch to an exponent at different
-        // magnitudes.
+        // Refuse a precision without a type, as in `{:.3}`. Python and MiniJinja would switch to
+        // exponent notation at different magnitudes.
         python::number(value).is_some()
             && (!sizes.contains('.') || sizes.ends_with(|last: char| !last.is_ascii_digit()))
     };

@@ -58,8 +58,8 @@ impl RunningCheck {
     /// Waits until the check has ended. `Err` says why it has failed.
     pub(crate) fn outcome(mut self) -> Result<(), String> {
         let _instructions = self.guard.stdin.take();
-        // The guard may already have been reaped along with orphaned processes, so the exit code is
-        // taken from its report.
+        // Take the health check's exit code from the report on the guard process's stdout. `wait`
+        // may fail, because the code that reaps orphans may already have reaped the guard.
         let _ = self.guard.wait();
         let reports = self.guard.stdout.take().expect("it was piped");
         let mut lines = BufReader::new(reports).lines().map_while(Result::ok);

@@ -22,9 +22,10 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Warns if systemd expects notifications from this process. systemd would ignore the command's
-/// notifications, because they come from another process. With `NotifyAccess=all`, it would take a
-/// restart of the command for the end of the service.
+/// Warns if systemd expects `sd_notify` messages, because they don't work through distdbctl.
+/// systemd ignores those of the user's command, which is not the service's main process. With
+/// `NotifyAccess=all` it accepts them, but mistakes a restart of the command for the end of the
+/// service.
 pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
     if env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty()) {
         output.note(
@@ -115,7 +116,8 @@ impl<'a> ChildCommandRunner<'a> {
         Ok(self.start(self.words, setup, no_variables, Stdio::inherit())?.finish())
     }
 
-    /// Runs `words` instead of this runner's command, and stops it when `limit` is exceeded.
+    /// Runs the command line `words` once, instead of the command that this runner was created
+    /// with. Stops it if it runs longer than `limit` allows.
     pub(crate) fn run_with_limit(
         &self,
         words: &[OsString],

@@ -17,8 +17,9 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::StderrMessageStyle;
 
-/// One run of a user's command as a direct child. While any method waits, the signals that this
-/// process receives are forwarded to the command.
+/// One execution of a user's command as a child of this process, with no supervising process in
+/// between. While any method waits, the signals that this process receives are forwarded to the
+/// command.
 pub(crate) struct DirectCommand {
     run: CommandRun,
     progress: RunProgress,
@@ -42,8 +43,8 @@ impl DirectCommand {
         let run = run.map_err(|error| not_run(&words[0], &error))?;
         let progress = RunProgress::RunsUntil(BootClockInstant::now());
         let mut command = Self { run, progress, kind, signals, is_stop_requested: false, style };
-        // These signals may have arrived before the command's process existed, so it has not
-        // received them itself.
+        // Forward the pending signals, even a Ctrl-C from the terminal. They may have arrived
+        // before the command's process existed, in which case it has missed them.
         command.forward_signals(None);
         command.run.instruct(RunInstruction::Begin);
         command.poll();
@@ -66,7 +67,8 @@ impl DirectCommand {
         self.is_stop_requested
     }
 
-    /// Forwards the signals that have arrived, advances a stop in progress, and reaps children.
+    /// Does the pending work without blocking: forwards received signals to the command, takes the
+    /// next step if the command is being stopped, and reaps children.
     pub(crate) fn poll(&mut self) {
         self.forward_signals(Some(self.run.command_pid()));
         let had_exited = self.command_exit().is_some();
@@ -74,7 +76,8 @@ impl DirectCommand {
             notices::print(notice, self.kind, &processes, self.style);
         });
         if !had_exited && self.command_exit().is_some() {
-            // Poll again: the signal that ended the command may have reached this process too.
+            // The command has just ended, perhaps from a signal that this process has received too.
+            // Poll again, so that such a signal is handled before the caller sees the exit.
             self.poll();
         }
     }

@@ -14,27 +14,29 @@ use crate::process::helper::descendants;
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
 
-/// The signals that also go to the command's process group, because a shell that traps one waits
-/// for its child to end first. Any other signal may be an order to a server, such as to reload,
-/// and would kill the server's workers.
+/// The signals that are forwarded to the command's whole process group. If only a shell got one of
+/// them, its trap would not run until its child had ended. Other signals go to the command alone:
+/// they may tell a server to reload, but would kill its workers.
 const FOR_GROUP: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
 
 /// A signal that is to be sent to a command, and perhaps to the command's process group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardedSignal {
     pub(super) signal: SignalNumber,
-    /// Whether the descendants in the command's process group get the signal, too.
+    /// Whether the signal also goes to those of the command's descendants that are in its process
+    /// group.
     pub(super) is_for_group: bool,
 }
 
 impl ForwardedSignal {
-    /// Returns what to send for a signal that this process has received. Returns `None` if it is
-    /// not forwarded, as when the terminal has already sent it to the command. `running` is the
-    /// command's pid, or `None` if the signal may have arrived before the command's process
-    /// existed.
+    /// Decides how to forward a signal that this process has received to the user's command.
+    /// Returns `None` if it is not forwarded, for example because the terminal has sent it to the
+    /// command too. `running` is the command's pid, or `None` if the signal may have arrived before
+    /// the command's process existed.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
-        // The terminal sends SIGHUP only to the leader of its session.
+        // On a hangup, the terminal sends SIGHUP only to the session leader. If that is this
+        // process, the command has not received the signal, so it must be forwarded.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let shares_our_group = running.is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()));
         // Don't forward a terminal's resize: a command outside this process group has no use for
@@ -61,8 +63,8 @@ impl ForwardedSignal {
         self.send_and_resume(command, self.signal.is_among(ENDING));
     }
 
-    /// Sends the signal as [`Self::send`] does, always followed by SIGCONT. Returns the processes
-    /// that it was sent to.
+    /// Sends the signal to make the command end, followed by SIGCONT so that a suspended process
+    /// can act on it. Returns the processes that were signalled.
     pub(super) fn send_to_stop(self, command: Pid) -> Vec<Pid> {
         let recipients = self.recipients(command);
         if self.reaches_whole_group(command) {
@@ -95,8 +97,9 @@ impl ForwardedSignal {
         }
         let group = getpgid(Some(command));
         if group == Ok(command) {
-            // Search all descendants of this process: the group may include orphans, which this
-            // process has adopted, and which no longer descend from the command.
+            // Look for members of the command's process group among all descendants of this
+            // process. A member whose parent has died was adopted by this process, and so no longer
+            // descends from the command.
             let mut members = descendants::of(getpid());
             members.retain(|pid| getpgid(Some(*pid)) == group);
             return members;
@@ -104,7 +107,8 @@ impl ForwardedSignal {
         let mut pids = vec![command];
         pids.extend(descendants::of(command));
         let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
-        // A nested `distdbctl` forwards the signal to its own command, which must not get it twice.
+        // Skip the descendants of a nested `distdbctl`. It forwards the signal to them itself, so
+        // they would get it twice.
         let wrappers = pids.iter().copied().filter(|pid| descendants::is_distdbctl(*pid));
         let nested: Vec<_> = apart.into_iter().chain(wrappers).flat_map(descendants::of).collect();
         pids.retain(|pid| !nested.contains(pid));

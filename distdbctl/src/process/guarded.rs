@@ -25,24 +25,25 @@ use crate::term::exit::CliExitCode;
 use crate::term::helper_processes::pid_of;
 use crate::term::output::StderrMessageStyle;
 
-/// How long after the lease's deadline the guard may take to report the run's end. A guard that
-/// takes longer is paused or hung, and is killed.
+/// How long after the lease's deadline the guard (the process that supervises the command) may take
+/// to report that the command is gone. A guard that takes longer is paused or hung, and is killed.
 pub(crate) const GUARD_LATE: Duration = Duration::from_millis(200);
 
 /// How a run, which is a command with all its descendants, has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunEnd {
-    /// The command has ended with this exit code.
+    /// The user's command has ended with this exit code.
     Exited(CliExitCode),
-    /// The run was stopped because its lease's deadline had passed.
+    /// The command and its descendants were stopped because the lease was not renewed in time.
     Late,
-    /// The guard process was killed, and the run with it.
+    /// The guard process that supervised the command was killed, so the command and its descendants
+    /// were killed too.
     Unguarded,
 }
 
 impl RunEnd {
-    /// Returns the command's exit code, or an error if its guard was killed. This is for commands
-    /// without a lease, whose deadlines never pass.
+    /// Returns the exit code of a command that ran without a lease, and so had no deadline to miss.
+    /// Fails if the guard process that supervised the command was killed.
     pub(crate) fn exit_without_lease(self) -> Result<CliExitCode, CliError> {
         match self {
             Self::Exited(exit) => Ok(exit),
@@ -51,29 +52,33 @@ impl RunEnd {
     }
 }
 
-/// The error for [`RunEnd::Unguarded`].
+/// The error for a command that was killed because the guard process that supervised it was killed.
 pub(crate) fn guard_was_killed() -> CliError {
     let message = "the command was killed because its guard process was killed";
     Failure::new(ErrorCode::Internal, message).into()
 }
 
-/// One run of a user's command, as the child of a guard process that this process controls.
+/// One execution of a user's command under a guard: a helper process that is the command's parent,
+/// and kills it if this process dies or does not renew the lease in time.
 pub(crate) struct GuardedCommand {
     guard: Child,
     instructions: PipeWriter,
     reports: PipeReader,
-    /// The bytes of a report that has only partly arrived from the guard.
+    /// The start of a line from the guard process, buffered until the rest of the line arrives.
     partial_line: Vec<u8>,
     kind: CommandKind,
-    /// The command's pid, once the guard has reported it.
+    /// The pid of the user's command; `None` until the guard process, which starts it, has reported
+    /// it.
     command: Option<Pid>,
-    /// The deadlines that the guard was last sent.
+    /// When the command must be stopped and killed unless its lease is renewed, as last sent to the
+    /// guard process.
     deadlines: KillDeadlines,
     /// The descendants of this process that don't belong to the command, and must not be killed. An
     /// example is the logger of `2> >(logger)`: a process keeps its children when it executes this
     /// program.
     bystanders: Vec<Pid>,
-    /// The exit code of a command whose descendants have outlived it.
+    /// The command's exit code, if the command has ended while some of its descendants were still
+    /// running.
     early_exit: Option<CliExitCode>,
     has_confirmed_end: bool,
     end: Option<RunEnd>,
@@ -99,7 +104,8 @@ impl GuardedCommand {
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<Self> {
         let setup = ChildSetup::new(style).with_callers_descriptors();
-        // If the guard is killed, this process adopts its children, and can then kill them.
+        // Become a subreaper. If the guard process that supervises the command is killed, this
+        // process then adopts the command and its descendants, and can kill them.
         prctl::set_child_subreaper(true)?;
         let (their_instructions, instructions) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
@@ -133,8 +139,8 @@ impl GuardedCommand {
         })
     }
 
-    /// Reads the guard's reports, and forwards the signals that `next_signal` gives. Returns how
-    /// the run has ended, once it has.
+    /// Reads the messages from the guard process that supervises the command, and forwards the
+    /// signals that `next_signal` yields. Returns the outcome once the guard has finished.
     pub(crate) fn poll(
         &mut self,
         mut next_signal: impl FnMut() -> Option<ReceivedSignal>,
@@ -149,15 +155,17 @@ impl GuardedCommand {
             (Some(_), ..) if had_ended => {}
             (Some(end), ..) => self.on_ended(end),
             (None, None, Some(_)) => self.instruct(&RunInstruction::Begin),
-            // Resume a guard that has not reported yet. It may have been stopped along with this
-            // process group just as it left the group, and then nobody else resumes it.
+            // The guard process has not reported the command's pid yet, so resume it in case it is
+            // suspended. A Ctrl-Z can hit it just as it leaves this process group, and the shell's
+            // SIGCONT to the group then misses it.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (None, Some(_), _) => {}
         }
         self.end
     }
 
-    /// Forwards signals until the run has ended.
+    /// Waits until the guard process has finished supervising the command. Meanwhile, forwards the
+    /// signals that this process receives to the command.
     pub(crate) fn wait_for_end(&mut self, signals: &UnixSignalReader) -> RunEnd {
         loop {
             if let Some(end) = self.poll(|| signals.next()) {
@@ -175,14 +183,18 @@ impl GuardedCommand {
         self.early_exit.or(self.end.map(of_run))
     }
 
-    /// A descriptor that is readable when the guard has reported something. `None` after the run.
+    /// Returns the pipe that becomes readable when the guard process sends a message about the
+    /// command. Returns `None` once the guard has finished.
     pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.end.is_none().then(|| self.reports.as_fd())
     }
 
-    /// Once the command has ended, lets the guard deal with the processes that it left behind. Call
-    /// this after each [`Self::poll`] that has passed on all signals: one of them may have ended
-    /// the command, and a stop treats leftover processes differently.
+    /// If the command has ended, tells the guard process to deal with the processes that it left
+    /// behind.
+    ///
+    /// Call this after each [`Self::poll`] that has forwarded all pending signals. The guard needs
+    /// those signals first, because it treats the remaining processes differently if a signal asked
+    /// the command to stop.
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
@@ -199,7 +211,8 @@ impl GuardedCommand {
         self.instruct(&RunInstruction::Until(deadlines));
     }
 
-    /// Kills the run if its lease's deadline has passed. The guard does so too, but may be paused.
+    /// Kills the command and its descendants if the lease's deadline has passed. This is a fallback
+    /// for when the guard process, which normally kills them, is paused.
     pub(crate) fn kill_if_overdue(&mut self) {
         let now = BootClockInstant::now();
         if now < self.deadlines.kill_at {
@@ -209,16 +222,19 @@ impl GuardedCommand {
             let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
-            // This process then adopts the guard's children, and `on_guard_died` kills them.
+            // The guard process is paused or hung, so kill it. This process then adopts its
+            // children, and `on_guard_died` kills them.
             let _ = self.guard.kill();
         }
     }
 
-    /// Handles a signal that this process has received. `running` is the command's pid, if that was
-    /// known before the signal arrived.
+    /// Passes a signal that this process has received on to the guard process, or reaps children on
+    /// SIGCHLD. `running` is the command's pid, or `None` if the signal may have arrived before the
+    /// command's process existed.
     fn on_signal(&mut self, received: ReceivedSignal, running: Option<Pid>) {
         if received.signal == Signal::SIGCHLD {
-            // Collect the guard's exit code first, because reaping the orphans would discard it.
+            // Let `Child` save the guard process's exit status first. The next call reaps adopted
+            // orphans, but would reap the guard too and discard its status.
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
@@ -235,15 +251,16 @@ impl GuardedCommand {
         }
     }
 
-    /// Sends an instruction to the guard. Errors are ignored: a guard that gets no instructions
-    /// still kills the run at its deadline.
+    /// Sends an instruction to the guard process that supervises the command. Errors are ignored:
+    /// even without instructions, the guard kills the command at the lease's deadline.
     fn instruct(&mut self, instruction: &RunInstruction) {
         let mut line = serde_json::to_vec(instruction).expect("numbers serialize");
         line.push(b'\n');
         let _ = self.instructions.write_all(&line);
     }
 
-    /// Handles the reports that have arrived. Returns how the run has ended, if it has.
+    /// Handles the messages that have arrived from the guard process. Returns the command's outcome
+    /// if the guard has finished or died.
     fn read_reports(&mut self) -> Option<RunEnd> {
         let mut buffer = [0; 1024];
         let is_pipe_closed = loop {
@@ -273,8 +290,8 @@ impl GuardedCommand {
         is_pipe_closed.then(|| self.on_guard_died())
     }
 
-    /// Cleans up after a guard that has ended without its last report, because it was killed or
-    /// could not start the command.
+    /// Kills any remaining processes of the command after its guard process has exited without
+    /// reporting an outcome. That happens if the guard was killed, or could not start the command.
     fn on_guard_died(&mut self) -> RunEnd {
         let status = self.guard.wait();
         descendants::kill_except(&self.bystanders);
@@ -282,7 +299,9 @@ impl GuardedCommand {
             return RunEnd::Late;
         }
         match (self.command, status) {
-            // A guard that was killed may have started the command without reporting it.
+            // The guard process reported no pid, so it failed to start the command: pass on its
+            // exit code. This does not follow after SIGKILL, which may have hit it between the
+            // start and the report.
             (None, Ok(status)) if status.signal() != Some(Signal::SIGKILL as i32) => {
                 RunEnd::Exited(CliExitCode::of_child(status))
             }

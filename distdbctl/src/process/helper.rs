@@ -40,8 +40,8 @@ const DRY_RUN: &str = "__dry_run";
 
 const LISTEN_PID: &str = "LISTEN_PID";
 
-/// The space to leave free in the kernel's limit on a command's arguments and variables, for those
-/// that a wrapper adds.
+/// The kernel limits the total size of a command's arguments and environment. The check of that
+/// limit keeps this many bytes free, for what a wrapper program adds.
 const SPARE_BYTES: usize = 2_048;
 
 /// How the process of a command is set up before the command is executed.
@@ -55,17 +55,19 @@ pub(crate) struct ChildSetup {
     /// Whether `LISTEN_PID` named distdbctl, and must be changed to the command's pid. A server
     /// takes the sockets of systemd's socket activation only if that variable has its own pid.
     gets_listen_pid: bool,
-    /// The style of the message if the command can't be executed.
+    /// How to format the error message on stderr if the user's command can't be executed.
     style: StderrMessageStyle,
 }
 
 impl ChildSetup {
-    /// The setup of a command that may use the terminal, if there is one.
+    /// Returns the process settings for a command that may use the terminal. If there is a
+    /// terminal, the command stays in distdbctl's process group.
     pub(crate) fn new(style: StderrMessageStyle) -> Self {
         Self { shares_group: terminal::exists(), ..Self::apart(style) }
     }
 
-    /// The setup of a command in its own process group, which the terminal's signals don't reach.
+    /// Returns the process settings for a command that gets its own process group, so that the
+    /// terminal's signals, such as Ctrl-C, don't reach it.
     pub(crate) fn apart(style: StderrMessageStyle) -> Self {
         Self {
             shares_group: false,
@@ -101,15 +103,17 @@ impl ChildSetup {
     }
 }
 
-/// The settings of the helper that prepares a process and then executes a command in it.
+/// The settings of the launcher: a child process that runs this program again, sets up its own
+/// process, and then replaces itself with the user's command.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChildLaunchSpec {
     /// The pid of the process that starts the command.
     parent: i32,
-    /// The signal that the command gets when its parent dies.
+    /// The signal that the kernel sends the user's command when its parent dies
+    /// (`PR_SET_PDEATHSIG`).
     on_orphaned: i32,
-    /// The file descriptor of a pipe. The helper executes the command only once that pipe is
-    /// closed; see [`LaunchedChild::gate`].
+    /// The file descriptor of a pipe that delays the start: the user's command is executed only
+    /// once the parent has closed its end, [`LaunchedChild::gate`].
     gate: Option<i32>,
     setup: ChildSetup,
 }
@@ -119,9 +123,10 @@ pub(crate) struct ChildLaunchSpec {
 pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
-    /// In a shared process group, the child waits with its signals blocked until this pipe is
-    /// dropped. An earlier Ctrl-C can then be forwarded safely: if the child has received it too,
-    /// the two pending signals merge into one.
+    /// A pipe that delays the start of a command that shares distdbctl's process group. The child
+    /// keeps its signals blocked, and executes the command only once this is dropped. Until then, a
+    /// Ctrl-C can be forwarded without being delivered twice: if the child has received it too, the
+    /// two pending signals merge into one.
     pub(crate) gate: Option<PipeWriter>,
 }
 
@@ -153,7 +158,9 @@ impl ChildLaunchSpec {
         let mut command = Command::new(program);
         command.args(arguments);
         if self.setup.gets_listen_pid {
-            // Newer systemd versions also identify the process by a pidfd, which names distdbctl.
+            // Hand systemd's socket activation over to the command, which keeps this pid. Remove
+            // `LISTEN_PIDFDID`, which newer systemd versions set too, because it identifies
+            // distdbctl.
             command.env(LISTEN_PID, getpid().to_string()).env_remove("LISTEN_PIDFDID");
         }
         let error = match self.prepare() {

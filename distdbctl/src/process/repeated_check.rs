@@ -17,7 +17,8 @@ use crate::process::{child, waiting};
 use crate::term::helper_processes::pid_of;
 use crate::term::output::StderrMessageStyle;
 
-/// A health check with its guard process. Dropping it ends the guard, and any check in progress.
+/// A health check, and the long-lived guard process that runs it on request. Dropping this ends
+/// that process, and any check in progress.
 pub(crate) struct RepeatedCheck {
     line: String,
     settings: CheckGuardSettings,
@@ -66,7 +67,8 @@ impl CheckGuardLink {
         !matches!(self.process.try_wait(), Ok(None))
     }
 
-    /// Has the guard run the check once. Returns `None` if the guard has died, or `stop` is closed.
+    /// Asks the guard process to run the health check once, and waits for the result. Returns
+    /// `None` if the guard has died, or the pipe `stop` is closed.
     fn run(&mut self, stop: BorrowedFd<'_>) -> Option<Result<(), String>> {
         self.socket.get_mut().write_all(b"\n").ok()?;
         loop {
@@ -100,13 +102,15 @@ impl CheckGuardLink {
 
 impl Drop for CheckGuardLink {
     fn drop(&mut self) {
-        // If the guard was killed, its check may still be running.
+        // Kill the health check in progress, if any. Its guard process can't do so if it was killed
+        // itself.
         if let Some(group) = self.running {
             let _ = killpg(group, Signal::SIGKILL);
         }
         if !self.has_ended() {
             let _ = self.socket.get_ref().shutdown(Shutdown::Both);
-            // A stopped guard can't exit until it is resumed.
+            // Resume the guard process in case it is suspended. Otherwise it could not exit, and
+            // `wait` would hang.
             let _ = kill(pid_of(&self.process), Signal::SIGCONT);
             let _ = self.process.wait();
         }

@@ -25,7 +25,8 @@ use crate::process::stopping::{
 };
 use crate::term::exit::CliExitCode;
 
-/// The pause before a command that has survived KILL is killed again, with its new descendants.
+/// If a command is still alive after SIGKILL, the pause before it and any new descendants get
+/// SIGKILL again.
 const KILL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A command that the user has given, and how it is to be stopped.
@@ -44,11 +45,12 @@ impl<'a> UserCommand<'a> {
     }
 }
 
-/// How a command is started and stopped.
+/// The settings with which a user's command is started and stopped.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunSettings {
     pub(crate) kind: CommandKind,
-    /// The value of `--stop-signal`; `None` means SIGTERM to the command's process group.
+    /// The signal that asks the command to stop, from `--stop-signal`. `None` means SIGTERM to the
+    /// command's process group.
     pub(crate) stop_signal: Option<SignalNumber>,
     pub(crate) deadlines: KillDeadlines,
     pub(crate) setup: ChildSetup,
@@ -59,7 +61,8 @@ pub(crate) struct RunSettings {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RunInstruction {
-    /// The lease has new deadlines.
+    /// The lease has new deadlines: stop and kill the command at these times, unless later ones
+    /// arrive.
     Until(KillDeadlines),
     /// Send the command a signal that does not ask it to stop.
     Signal(ForwardedSignal),
@@ -67,20 +70,21 @@ pub(crate) enum RunInstruction {
     UserStop(UserStopRequest),
     /// Begin to stop the command, and at this time kill whatever is left of it and its descendants.
     StopBy(BootClockInstant),
-    /// `distdbctl` has seen the command's end, and has passed on the signals that had arrived by
-    /// then. So unless a stop has begun, the command has ended by itself.
+    /// `distdbctl` knows that the command has ended, and has forwarded every signal that it had
+    /// received by then. If none of those asked for a stop, the command has ended by itself.
     CommandEndSeen,
     /// Terminate the processes that the command left behind, even if its [`CommandKind`] lets them
     /// stay.
     EndLeftovers,
-    /// The signals that arrived before the command's process existed have been forwarded, so the
-    /// command may be executed; see [`LaunchedChild::gate`].
+    /// Let the waiting child process execute the command, by closing [`LaunchedChild::gate`]. This
+    /// is sent once the signals that arrived before that process existed have been forwarded to it.
     Begin,
 }
 
 impl RunInstruction {
-    /// The instruction for a signal that `distdbctl` has received, if it needs one. `running` is
-    /// the command's pid, if that process existed before the signal arrived.
+    /// Translates a signal that `distdbctl` has received into an instruction to stop the command or
+    /// to forward the signal; `None` if neither is needed. `running` is the command's pid, if that
+    /// process existed before the signal arrived.
     pub(crate) fn for_signal(
         received: ReceivedSignal,
         running: Option<Pid>,
@@ -88,8 +92,8 @@ impl RunInstruction {
     ) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         let forward = ForwardedSignal::of(received, running);
-        // A hook only gets the signal forwarded. A full stop would also end a server that the hook
-        // has just started.
+        // For a hook, such as the reload command of `render`, only forward the signal. Stopping the
+        // hook with all its descendants would also end a server that it has just started.
         if received.asks_to_stop() && kind != CommandKind::Hook {
             return Some(Self::UserStop(UserStopRequest { signal, is_from_terminal, forward }));
         }
@@ -97,12 +101,13 @@ impl RunInstruction {
     }
 }
 
-/// Whether a command and its descendants are still running.
+/// Whether a user's command still needs supervision, or has ended with an exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunProgress {
-    /// Call [`CommandRun::advance`] again at this time, or after SIGCHLD or an instruction.
+    /// The command or its descendants still run. Call [`CommandRun::advance`] again at this time,
+    /// or earlier after SIGCHLD or a new instruction.
     RunsUntil(BootClockInstant),
-    /// The run is over, and the command has ended with this exit code.
+    /// The command has ended with this exit code, and no descendant is left to wait for.
     Over(CliExitCode),
 }
 
@@ -111,8 +116,9 @@ pub(crate) struct CommandRun {
     command: LaunchedChild,
     kind: CommandKind,
     policy: StopPolicy,
-    /// The descendants that this process had before the run, which must not be killed. An example
-    /// is the logger of `2> >(logger)`: a process keeps its children when it executes this program.
+    /// The descendants that this process had before it started the command, which must not be
+    /// killed with it. For example, with `distdbctl ... 2> >(logger)`, the logger is a child of
+    /// distdbctl, because a process keeps its children across exec.
     bystanders: Vec<Pid>,
     /// The command's exit code, once the command has been reaped.
     exit: Option<CliExitCode>,
@@ -162,7 +168,7 @@ impl CommandRun {
         self.exit
     }
 
-    /// Whether the run was stopped because its lease was not renewed in time.
+    /// Whether the command was stopped because its lease was not renewed in time.
     pub(super) fn is_late(&self) -> bool {
         self.policy.is_late()
     }
@@ -186,13 +192,14 @@ impl CommandRun {
         }
     }
 
-    /// Sends the signals that are due, and reaps the children that have ended. `notify` gets each
-    /// notice for the user, with the names and pids of the run's processes.
+    /// Sends the command and its descendants any signals that are due to stop them, and reaps the
+    /// children that have ended. `notify` gets each notice for the user, with the names and pids of
+    /// the processes that still run.
     pub(crate) fn advance(&mut self, mut notify: impl FnMut(StopNotice, String)) -> RunProgress {
         loop {
             let had_ended = self.exit.is_some();
-            // Check the deadlines before reaping, so that a command that ended after its lease's
-            // deadline counts as late.
+            // Check the lease's deadline before reaping. A command that has ended only after that
+            // deadline must be reported as having outlived its lease.
             let wake_at = if self.is_over { None } else { self.take_steps(&mut notify) };
             if self.may_begin && !self.policy.is_late() {
                 self.command.gate = None;
@@ -216,8 +223,9 @@ impl CommandRun {
         descendants::kill_except(&self.bystanders);
     }
 
-    /// Makes the processes of a hook that are orphaned from now on part of its run. Daemons that
-    /// the hook has detached earlier are spared, even if this is process 1 and has adopted them.
+    /// Prepares to stop a hook, such as the reload command of `render`. Processes that are orphaned
+    /// from now on are adopted, and are stopped with the hook. Daemons that the hook has detached
+    /// earlier are spared, even if this is process 1 and has already adopted them.
     fn adopt_only_new_orphans(&mut self) {
         let run = descendants::except(&self.bystanders).into_iter();
         let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
@@ -225,8 +233,8 @@ impl CommandRun {
         let _ = prctl::set_child_subreaper(true);
     }
 
-    /// Carries out the steps that the stop policy requires now. Returns when to ask it again, or
-    /// `None` if the run is over.
+    /// Sends the signals and notices that `StopPolicy` says are due now. Returns when to call this
+    /// again, or `None` if no process is left to wait for.
     fn take_steps(
         &mut self,
         notify: &mut impl FnMut(StopNotice, String),
@@ -250,8 +258,8 @@ impl CommandRun {
                 }
                 StopStep::Notify(notice) => self.report(notice, notify),
                 StopStep::Kill(reason) => {
-                    // Skip the notice at the lease's deadline: listing the names would delay the
-                    // kill.
+                    // Tell the user once which processes are killed, except at the lease's
+                    // deadline. Then the kill is urgent, and looking up their names would delay it.
                     if reason != KillReason::LeaseDeadline && !self.has_reported_kill {
                         self.has_reported_kill = true;
                         self.report(StopNotice::Killed(reason), notify);
@@ -264,9 +272,9 @@ impl CommandRun {
         }
     }
 
-    /// Kills the run. Returns when to try again, or `None` if the run is over. A command that
-    /// survives SIGKILL, as under sudo, is waited for, but surviving descendants are given up once
-    /// it has ended.
+    /// Sends SIGKILL to the command and its descendants. While the command itself is alive, as it
+    /// may be under sudo, returns when to try again. Once it has ended, returns `None`, even if
+    /// some descendants survive.
     fn kill_at_deadline(&self) -> Option<BootClockInstant> {
         if self.exit.is_some() {
             self.kill();
@@ -286,7 +294,8 @@ impl CommandRun {
         }
     }
 
-    /// Passes `notice` to `notify`, unless the last process has ended meanwhile.
+    /// Calls `notify` with `notice` and the names and pids of the command's remaining processes.
+    /// Does nothing if they have all ended meanwhile.
     fn report(&self, notice: StopNotice, notify: &mut impl FnMut(StopNotice, String)) {
         if let Some(names) = descendants::describe(&self.bystanders) {
             notify(notice, names);

@@ -18,7 +18,8 @@ use crate::process::terminal;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// The signals that every reader catches, beside the terminating ones.
+/// The signals that [`UnixSignalReader`] always catches, in addition to those that terminate
+/// distdbctl, such as SIGTERM.
 const ALWAYS_CAUGHT: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
 
 /// The named signals that are caught only to be forwarded to a user's command. The job control
@@ -38,8 +39,9 @@ const CAUGHT_FOR_COMMAND: &[Signal] = &[
     Signal::SIGXFSZ,
 ];
 
-/// The signals that come from the terminal if the kernel is their sender. The kernel also sends
-/// unrelated ones, such as SIGALRM for a timer.
+/// The signals that a terminal generates. One of these is taken to come from the terminal if its
+/// sender is the kernel. The sender alone is not enough, because the kernel also sends signals such
+/// as SIGALRM for a timer.
 const TERMINAL_SIGNALS: &[Signal] =
     &[Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGWINCH];
 
@@ -50,43 +52,49 @@ static SIGNALS: OnceLock<UnixSignalReader> = OnceLock::new();
 static INHERITED: LazyLock<SigSet> =
     LazyLock::new(|| SigSet::thread_get_mask().unwrap_or_else(|_| SigSet::empty()));
 
-/// Whether the real-time signals are caught, to be forwarded to a command. nix can block and
-/// unblock them only all together. So if distdbctl's caller has blocked one, they are left alone,
-/// because the command must inherit that mask.
+/// Whether the real-time signals are caught, to be forwarded to a user's command. They are not
+/// caught if distdbctl's caller has blocked any of them. The command must inherit the caller's
+/// signal mask, and the crate `nix` can block and unblock these signals only all together.
 static CATCHES_REAL_TIME: OnceLock<bool> = OnceLock::new();
 
-/// Set once [`become_standby`] is called. The value is whether there was a controlling terminal
-/// then.
+/// Whether this process had a controlling terminal when `elect` or a queue worker called
+/// [`become_standby`]. It is used to tell a SIGHUP for a closed terminal from a request to reload.
+/// Unset in other commands.
 static STANDBY_HAD_TERMINAL: OnceLock<bool> = OnceLock::new();
 
 /// Reads the signals that have arrived.
 #[derive(Debug)]
 pub(crate) struct UnixSignalReader {
     fd: SignalFd,
-    /// The signals that distdbctl's caller has ignored or blocked, as nohup(1) does. They don't
-    /// terminate this process.
+    /// The signals that distdbctl's caller has ignored or blocked, as nohup(1) does with SIGHUP.
+    /// Receiving one of them does not terminate distdbctl.
     muted: SigSet,
     seen: Mutex<SeenSignals>,
 }
 
-/// What a reader remembers of the signals that it has read.
+/// What [`UnixSignalReader`] remembers about past signals: which ones asked this process to
+/// terminate, and whether a reload is pending.
 #[derive(Debug, Default)]
 struct SeenSignals {
     /// The terminating signals, each once, in the order of their arrival.
     ending: Vec<Signal>,
-    /// The first terminating signal that the terminal has sent.
+    /// The first terminating signal that came from the terminal, as for Ctrl-C. At its exit,
+    /// distdbctl raises this signal again, so that the calling shell sees it.
     from_terminal: Option<Signal>,
-    /// Whether a SIGHUP that requests a reload is pending; `None` until
-    /// [`UnixSignalReader::keep_hangups`] is called.
+    /// Whether a SIGHUP that requests a reload has arrived, and was not handled yet. `None` unless
+    /// [`UnixSignalReader::keep_hangups`] has turned on reloading by SIGHUP.
     hangup: Option<bool>,
-    /// Whether there was a controlling terminal at [`UnixSignalReader::keep_hangups`].
+    /// Whether this process had a controlling terminal when [`UnixSignalReader::keep_hangups`] was
+    /// called. If that terminal is gone, a SIGHUP from the shell is a hangup, not a request to
+    /// reload.
     had_terminal: bool,
 }
 
 impl SeenSignals {
     /// Whether a SIGHUP from the process `sender` is a request to reload, rather than to terminate.
     fn is_reload(&self, sender: u32) -> bool {
-        // A shell also sends its jobs SIGHUP when its terminal is closed, which is not a reload.
+        // In `elect` and queue workers, SIGHUP requests a reload unless the terminal has
+        // disappeared. A shell sends its jobs SIGHUP when its terminal is closed.
         if let Some(had_terminal) = STANDBY_HAD_TERMINAL.get() {
             return !had_terminal || terminal::exists();
         }
@@ -133,12 +141,12 @@ impl UnixSignalReader {
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
             CliError::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
-        // A blocked signal reaches the signalfd even if it is ignored, so remember the ignored
-        // ones.
+        // Remember which signals distdbctl's caller has ignored or blocked, so that they don't
+        // terminate this process. The signalfd delivers even an ignored signal once it is blocked.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        // A signalfd receives a signal only while that is blocked, so its mask can already include
-        // the signals that are blocked later.
+        // Let the signalfd also cover the signals that are caught only later, for a user's command.
+        // That has no effect yet, because a signalfd receives a signal only while it is blocked.
         let readable = with_real_time(always_caught().chain(CAUGHT_FOR_COMMAND.iter().copied()));
         let blocked = SigSet::from_iter(always_caught()).thread_block();
         let fd = blocked.and_then(|()| SignalFd::with_flags(&readable, flags));
@@ -216,9 +224,10 @@ pub(crate) fn catch_for_command() {
     signals.thread_block().expect("the set is valid");
 }
 
-/// Lets this process survive the signals that are meant for its command while that does not run.
-/// An operator sends SIGHUP to all instances of a service, including those that wait to take over.
-/// A terminal's hangup still ends this process. Call it before spawning any thread.
+/// Keeps SIGHUP, SIGUSR1 and other signals that are meant for the user's command from killing this
+/// process while it waits to start that command, as in `elect`. Operators send SIGHUP to all
+/// instances of a service, including those on standby. A terminal's hangup still ends this process.
+/// Call it before spawning any thread.
 pub(crate) fn become_standby() {
     STANDBY_HAD_TERMINAL.get_or_init(terminal::exists);
     let reloads = SigSet::from_iter([Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2]);
@@ -241,7 +250,8 @@ impl SignalsBlockedByUs {
         Self { named, has_real_time: CATCHES_REAL_TIME.get() == Some(&true) }
     }
 
-    /// Unblocks these signals in a helper process, which has inherited distdbctl's signal mask.
+    /// Unblocks the signals that distdbctl has blocked for its own use. A child process calls this,
+    /// so that the user's command does not inherit them as blocked.
     pub(super) fn unblock(&self) -> Result<(), Errno> {
         let named = self.named.iter().filter_map(|signal| signal.named());
         let signals = if self.has_real_time { with_real_time(named) } else { named.collect() };
@@ -297,7 +307,8 @@ impl ProcessTermination {
 /// received it.
 pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let Some(signals) = SIGNALS.get() else { return exit };
-    // Read the signals that arrived after the command had ended, and so were not forwarded.
+    // Look for a SIGINT that arrived after the command had ended. It was never forwarded, so
+    // distdbctl must die of it itself.
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|received| received.is_ending && received.signal == Signal::SIGINT);
     let seen = signals.seen();
@@ -315,6 +326,7 @@ pub(crate) fn die_of(signal: Signal) -> CliExitCode {
     let _ = prctl::set_dumpable(false);
     let _ = SigSet::from(signal).thread_unblock();
     let _ = raise(signal);
-    // If the signal is ignored, the process survives it, and exits with the signal's exit code.
+    // This is reached only if the raised signal is ignored. Exit with the code that a shell reports
+    // for a death by that signal.
     CliExitCode::of_signal(signal as i32)
 }

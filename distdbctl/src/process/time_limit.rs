@@ -6,11 +6,13 @@ use crate::process::direct::DirectCommand;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// How long a hook may run before a warning is printed. Few checks and reloads take this long.
+/// How long a check or reload command of `render` may run before a warning is printed. Few of them
+/// take this long.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
-/// The time between SIGTERM and SIGKILL for a hook that has timed out. A process that outlives
-/// SIGKILL by as much waits for a disk or belongs to another user, and is given up.
+/// The time between SIGTERM and SIGKILL for a check or reload command of `render` that has timed
+/// out. It is also how long to wait after SIGKILL: a process that survives longer is stuck on a
+/// disk or belongs to another user.
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
 /// The exit code of a hook that has timed out, as with timeout(1).

@@ -76,8 +76,8 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     scan
 }
 
-/// Builds a request that counts the keys in `span`. A stale read is enough, because the node has
-/// just answered the command's request for the text keys.
+/// Builds a request that counts the keys in `span`, to learn whether it has binary keys. A stale
+/// read is recent enough, because the same node has just answered the command's main read.
 fn count_request(span: Span, at: Option<Moment>) -> Request {
     let mut scan = scan(span, at);
     scan.count_only = true;
@@ -115,8 +115,9 @@ pub(crate) fn pages(
     })
 }
 
-/// Prints a note if `span` covers only text keys, and so omits binary keys at one of `moments`. The
-/// command's result does not depend on the note, so this neither retries nor fails.
+/// Prints a note with the number of binary (non-text) keys that a read of `span` has left out. If
+/// the command has read at several `moments`, the highest number is shown. The note is optional, so
+/// this neither retries nor fails.
 pub(crate) fn note_omitted(
     client: &mut CliNodeClient,
     span: &Span,

@@ -54,7 +54,8 @@ pub(crate) struct KeyChangeWatcher {
     watches: Watches,
     /// Whether all watches have started since the last outage.
     has_begun: bool,
-    /// Whether changes arrived during a `progress` request. The next wait reports them.
+    /// Whether a watch delivered changes while [`Self::progress`] waited for its reply. The next
+    /// wait for a change then returns at once.
     has_unreported_changes: bool,
 }
 
@@ -75,8 +76,9 @@ impl KeyChangeWatcher {
         })
     }
 
-    /// Like [`Self::new`], for a caller that reports no outages. Progress notifications then serve
-    /// only to fail over, so with a single node they are turned off, and an idle key causes no
+    /// Like [`Self::new`], for a caller that does not tell the user about outages. Such a caller
+    /// needs the node's periodic progress notifications only to detect when to switch to another
+    /// node. If the client knows no other node, they are turned off, so an idle key causes no
     /// traffic.
     pub(crate) fn without_outage_reports(
         globals: &GlobalFlags,
@@ -94,14 +96,16 @@ impl KeyChangeWatcher {
 
     /// Replaces the watches with watches of `selections`.
     pub(crate) fn watch_instead(&mut self, selections: Vec<Selection>) {
-        // A new connection is enough: the old watches end with the old one.
+        // Switch to a new connection. Closing the old connection ends its watches, so they need not
+        // be cancelled.
         self.client = self.client.another();
         self.watches = watches_of(selections, &self.client);
         self.has_begun = false;
     }
 
-    /// Waits for a change, for a signal that ends the command, or for the deadline `until`. A
-    /// pending SIGHUP that the command handles itself ends the wait like the deadline.
+    /// Waits for a change of a watched key, for a terminating signal, or until `until`. If the
+    /// caller handles SIGHUP as a request to reload, a pending SIGHUP ends the wait with the same
+    /// outcome as reaching `until`.
     pub(crate) fn wait(
         &mut self,
         until: Option<Instant>,
@@ -166,14 +170,16 @@ impl KeyChangeWatcher {
         }
     }
 
-    /// Requests the revision that the watches have reached, and passes all events up to it to
-    /// `observe`. Returns `None` if the request fails, or if the watches are not running.
+    /// Asks the node which revision all watches have reached, and passes the watch events up to
+    /// that revision to `observe`. Returns `None` if the request fails, or if the watches are not
+    /// running.
     pub(crate) fn progress(&mut self, observe: &mut dyn FnMut(&Event)) -> Option<Progressed> {
         if !self.has_begun || !self.watches.is_running() {
             return None;
         }
         let Some(line) = self.exchange_progress(observe) else {
-            // Restart the watches. If the error persists, they report it.
+            // The `progress` request has failed, so restart the watches. If the cause persists, the
+            // restart fails and reports it.
             self.rest(Duration::ZERO);
             return None;
         };
@@ -231,7 +237,8 @@ impl KeyChangeWatcher {
         self.has_begun = false;
     }
 
-    /// Handles the pending watch events without blocking. Returns whether any key may have changed.
+    /// Handles the watch events that have arrived, without blocking, and passes each to `observe`.
+    /// Returns whether any watched key may have changed.
     fn turn(&mut self, observe: &mut dyn FnMut(&Event)) -> Result<bool, CliError> {
         let mut has_changed = std::mem::take(&mut self.has_unreported_changes);
         for count in 0.. {
@@ -254,8 +261,9 @@ impl KeyChangeWatcher {
                         "the node is not responding; it may be partitioned from the cluster";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
-                // Treat the end of a running watch as transient, since a change of modes causes it
-                // too. If the cause persists, the next watch is refused.
+                // If the node ends a running watch, return an error that is retried, because the
+                // cause may just be a change of the keys' consistency mode. If the cause is
+                // permanent, the node refuses the next watch.
                 Err(error) if self.has_begun => {
                     return Err(Failure::new(ErrorCode::ShuttingDown, error.message).into());
                 }

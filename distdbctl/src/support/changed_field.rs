@@ -35,8 +35,8 @@ pub(crate) struct IfExistsFlag {
 #[derive(Serialize)]
 struct IfExistsNoOpAnswer {
     changed: bool,
-    /// Whether the member exists. Set only for a promotion, which has not reached its goal without
-    /// one.
+    /// For the promotion of a cluster member, whether that member exists; otherwise `None`. It
+    /// tells "already a voter" from "no such member", both of which change nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
 }
@@ -66,8 +66,9 @@ pub(crate) fn excuse(
 /// parsed.
 pub(crate) type ReplyChangedPredicate = Box<dyn Fn(&[u8]) -> Option<bool>>;
 
-/// Reads the state that `request` may change, and returns a predicate that compares the reply with
-/// it. Call this before sending `request`. Returns `None` if the reply needs no added field, or the
+/// Prepares the output field `changed` of an administrative command. Call this before sending
+/// `request`: it reads the settings that `request` may change. Returns a function that tells from
+/// the reply whether they have changed. Returns `None` if the reply needs no added field, or the
 /// read fails.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
 pub(crate) fn judge(
@@ -127,8 +128,8 @@ pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
-    /// Whether `changed` is printed even if the answer has no object. Otherwise an output that was
-    /// empty in earlier releases stays empty.
+    /// Whether to print an object with only the field `changed` if the answer prints no JSON object
+    /// itself. If `false`, such an output stays empty, as in earlier releases.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }

@@ -33,10 +33,12 @@ use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The interval for polling whether a node without a majority has regained one.
+/// How often to ask a node that has lost contact with a majority of the cluster whether it has
+/// regained it.
 const OFFLINE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The delay before another pass, if the last one held back changes because a watch was lagging.
+/// The delay before the keys are updated again, if some changes could not be applied because one
+/// watch had not reached their revision yet.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// A copy of the keys that a command last read, and the watches that keep it up to date.
@@ -45,16 +47,18 @@ pub(crate) struct KeyFollower {
     watched: Vec<Selection>,
     /// Whether access rules may hide keys from this user.
     is_limited: bool,
-    /// Whether losing the permission for any key in the copy would end one of the watches.
+    /// Whether a watch would end if the user lost the permission to read any of the cached keys. If
+    /// not, watch events are not enough to keep the cache correct, and the keys are read again.
     notices_denials: bool,
     log: ChangeLog,
-    /// The keys that the last pass read; `None` before the first pass.
+    /// The local copy of the keys that the command read last; `None` before its first read.
     copy: Option<Arc<KeyCopy>>,
     flags: FirstReadFlags,
-    /// While the keys are read without a majority: when to check for a majority again.
+    /// When to check again whether the node has contact with a majority. It is set only while the
+    /// node has none, and stale reads are used instead.
     offline_until: Option<Instant>,
-    /// When to apply the changes that were held back for a lagging watch. This needs a timer,
-    /// because that watch may catch up without delivering an event.
+    /// When to try again to apply the changes whose revision some watch had not reached yet. This
+    /// needs a timer, because that watch may catch up without delivering an event.
     catch_up_at: Option<Instant>,
 }
 
@@ -83,7 +87,8 @@ impl KeyFollower {
         self.changes.client.another()
     }
 
-    /// Waits until the keys should be read again, a signal ends the command, or `until` is reached.
+    /// Waits until the watched keys may have changed and should be read again, a terminating signal
+    /// arrives, or `until` is reached.
     pub(crate) fn wait(
         &mut self,
         until: Instant,
@@ -101,8 +106,9 @@ impl KeyFollower {
         if has_looked && self.has_majority_again() {
             return Ok(ChangeWaitOutcome::Changed);
         }
-        // Report the lack of a majority also after a change: the node's local changes continue
-        // during an outage, and must not keep the outage from timing out.
+        // While the node has no majority, report the outage even if a key has changed. Keys can
+        // still change locally during an outage, and frequent changes would otherwise keep the
+        // outage from ever timing out.
         let has_changed = outcome == ChangeWaitOutcome::Changed && self.offline_until.is_some();
         if !has_looked && !has_changed {
             return Ok(outcome);
@@ -126,7 +132,8 @@ impl KeyFollower {
         }
     }
 
-    /// Returns a snapshot for the next pass. Keys that the copy can't supply are read with
+    /// Returns a snapshot through which the command reads its keys again. Where possible, it serves
+    /// them from the local copy, updated with the watch events. It reads the other keys with
     /// `client`.
     pub(crate) fn snapshot(
         &mut self,
@@ -149,20 +156,21 @@ impl KeyFollower {
         snapshot
     }
 
-    /// Keeps the keys of a successfully read snapshot as the new copy, and watches them from now
-    /// on.
+    /// Saves the keys of a successfully read snapshot as the new local copy, and watches them for
+    /// changes from now on.
     pub(crate) fn keep(&mut self, snapshot: LazyKeyValueSnapshot) {
         let needed = snapshot.to_watch();
         if needed != self.watched {
-            // The start of new watches counts as a change, so no write since the read is missed.
+            // Watch the new set of keys. A write between the read and the start of the watches is
+            // not missed, because that start is reported as a change and causes another read.
             self.changes.watch_instead(needed.clone());
             self.watched = needed;
         }
         self.is_limited = snapshot.is_limited();
         self.notices_denials = snapshot.can_watch_permissions();
         let mut copy = snapshot.into_copy();
-        // If this pass read no key in raft mode, keep the old revision, so that the next pass can't
-        // go back in time.
+        // A snapshot has no revision if it has read no key in raft mode. Keep the previous revision
+        // then, so that a later read can't return older values than were already seen.
         copy.revision = copy.revision.or(self.copy.as_ref().and_then(|previous| previous.revision));
         self.log.on_read(copy.revision);
         self.copy = Some(Arc::new(copy));
@@ -171,13 +179,13 @@ impl KeyFollower {
         }
     }
 
-    /// Makes the next pass read all its keys from the node instead of the copy.
+    /// Makes the next snapshot read all its keys from the node instead of the local copy.
     pub(crate) fn read_again(&mut self) {
         self.log.require_read();
     }
 
-    /// Handles the error of a read: restarts the watches after a pause if it is transient, and
-    /// otherwise returns it.
+    /// Handles an error from reading the keys. If the error is transient, restarts the watches
+    /// after a pause. Otherwise returns the error.
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,
@@ -197,15 +205,16 @@ impl KeyFollower {
         let Some(revision) = copy.revision else { return by_read };
         let Some(progress) = self.progress() else { return by_read };
         self.set_offline(may_be_stale && !progress.fresh);
-        // The node is behind the copy: it lags, or the cluster was replaced by one with lower
-        // revisions.
+        // If the node's latest revision is below that of the local copy, either the node lags or
+        // the cluster was replaced. Use a linearizable read, which is correct in both cases.
         let is_behind = progress.fresh && progress.latest < revision;
         let lacks_majority = !progress.fresh && !may_be_stale;
         if is_behind || lacks_majority {
             return KeySource::Majority;
         }
-        // A node hides changes as soon as a permission is revoked, but may end the watch only after
-        // its `progress` reply. So request progress again, which fails if the watch has ended.
+        // Make sure that the user may still read the keys. After a permission is revoked, the node
+        // omits changes at once, but may end the watch only after it has answered `progress`. A
+        // second `progress` request detects this, because it fails if a watch has ended.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };
@@ -213,8 +222,9 @@ impl KeyFollower {
         by_read
     }
 
-    /// Whether it is time to apply the held-back changes. Returns `true` only once, because
-    /// `render` waits again, for changes to settle, before it reads.
+    /// Whether it is time to retry the changes that were postponed because a watch was lagging.
+    /// This clears the timer, so it returns `true` only once: `render` waits again before it reads,
+    /// to let changes settle, and that wait must not end at once.
     fn take_due_catch_up(&mut self) -> bool {
         self.catch_up_at.take_if(|at| *at <= Instant::now()).is_some()
     }
@@ -235,9 +245,10 @@ impl KeyFollower {
     }
 }
 
-/// The source from which a snapshot gets its keys.
+/// Where `render` or `exec --restart` gets the values from when it reads its keys again.
 enum KeySource {
-    /// The local copy, updated with the watch events up to the revision `reached`.
+    /// The local copy of the previously read keys, updated with the watch events up to the revision
+    /// `reached`.
     Changes {
         reached: u64,
     },

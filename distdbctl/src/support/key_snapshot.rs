@@ -43,13 +43,15 @@ pub(crate) struct LazyKeyValueSnapshot {
     freshness: Option<Read>,
     /// Whether to fall back to stale reads once a read has failed for lack of a majority.
     may_fall_back: bool,
-    /// Whether the last read covered only keys in raft mode.
+    /// Whether all keys that the last request read are in raft mode, rather than in broadcast or
+    /// causal mode.
     was_raft_mode: bool,
     read: KeyCopy,
-    /// Keys that are already known at the snapshot's revision, and so need no request.
+    /// Cached keys that watches have brought up to this snapshot's revision. They are served
+    /// without a request to the node.
     current: Arc<KeyCopy>,
-    /// The keys of the previous snapshot. Those in raft mode are used instead of the node's if the
-    /// node has an older revision.
+    /// The keys of the previous snapshot. If a stale read finds the node at an older revision, keys
+    /// in raft mode are taken from here, so that their values never go back in time.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
 }
@@ -75,8 +77,8 @@ impl LazyKeyValueSnapshot {
         Self { freshness: flags.read(), may_fall_back: flags.or_stale, ..self }
     }
 
-    /// Serves keys from `current` where possible, and reads the others at the revision of
-    /// `current`.
+    /// Makes the snapshot serve keys from the cache `current` where possible. Other keys are read
+    /// from the node at the cache's revision.
     #[must_use]
     pub(crate) fn with_current(mut self, current: Arc<KeyCopy>, may_be_stale: bool) -> Self {
         if may_be_stale {
@@ -103,7 +105,8 @@ impl LazyKeyValueSnapshot {
         self.read
     }
 
-    /// Iterates over the read keys below `prefix`, with the prefix stripped, and their values.
+    /// Iterates over the keys with `prefix` that the snapshot has read so far. Yields each key
+    /// without the prefix, and its value.
     pub(crate) fn below<'a>(
         &'a self,
         prefix: &'a str,
@@ -129,7 +132,8 @@ impl LazyKeyValueSnapshot {
         }
     }
 
-    /// Whether `key` is already marked for prefetching, or needs no request.
+    /// Whether `key` need not be queued for prefetching, because it was queued before or is in the
+    /// local cache.
     pub(crate) fn is_expected(&self, key: &Key) -> bool {
         self.prefetcher.knows(key) || self.current.covers(&Selection::Key(key.clone()))
     }
@@ -155,15 +159,17 @@ impl LazyKeyValueSnapshot {
         &mut self.client
     }
 
-    /// Clears the snapshot, and lists a prefix up to the key `end`, at the revision `at` or the
-    /// latest one. Returns the revision and the items. Fails unless all the keys are in raft mode.
+    /// Lists the keys with `prefix`, up to the key `end`, at the revision `at` or else the latest
+    /// one. Returns the revision and the items. The snapshot forgets all keys that it has read
+    /// before. Fails unless all the listed keys are in raft mode.
     pub(crate) fn read_apart(
         &mut self,
         prefix: &str,
         end: Option<&str>,
         at: Option<u64>,
     ) -> Result<(u64, Vec<Item>), CliError> {
-        // Clear the snapshot's revision, or the read could be served at it instead of the latest.
+        // Forget the earlier reads and their revision. Otherwise this read could be served at that
+        // old revision instead of the latest one.
         self.read = KeyCopy::default();
         let selection = Selection::Prefix(prefix.to_owned());
         self.check_complete(&selection)?;
@@ -202,9 +208,10 @@ impl LazyKeyValueSnapshot {
         Ok(page)
     }
 
-    /// Returns the keys and prefixes to watch: those that were read and, within [`SELECTIONS_MAX`],
-    /// a [`probe`] key for each prefix. If the user loses the permission for part of a prefix, the
-    /// prefix's watch continues silently, but the probe's watch ends.
+    /// Returns the keys and prefixes to watch for changes: those that were read. If access rules
+    /// apply, it adds a [`probe`] key for each prefix, as far as [`SELECTIONS_MAX`] allows. If the
+    /// user loses the permission for part of a prefix, the prefix's watch continues silently, but
+    /// the watch of that extra key ends.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -217,8 +224,9 @@ impl LazyKeyValueSnapshot {
         self.is_limited
     }
 
-    /// Whether the watches of [`Self::to_watch`] notice every loss of a permission, because all
-    /// [`probe`] keys fit within the limit.
+    /// Whether the watches of [`Self::to_watch`] would detect every loss of a read permission. That
+    /// takes an extra watch of a [`probe`] key for each prefix, and all watches must fit within
+    /// [`SELECTIONS_MAX`].
     pub(crate) fn can_watch_permissions(&self) -> bool {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -232,8 +240,8 @@ impl LazyKeyValueSnapshot {
         }
     }
 
-    /// Fails unless the user may read the whole prefix, because a list would silently omit the
-    /// forbidden keys.
+    /// If `selection` is a prefix, fails unless the user may read all keys with that prefix. The
+    /// node would otherwise silently omit the forbidden keys from the list.
     fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
         let (true, Selection::Prefix(prefix), Some(key)) =
             (self.is_limited, selection, probe(selection))
@@ -262,7 +270,8 @@ impl LazyKeyValueSnapshot {
         {
             return pairs(Vec::from_iter(item));
         }
-        // Check the permission before and after the read, because the rules may change meanwhile.
+        // Check that the user may read the whole prefix both before and after the read, because the
+        // access rules may change in between.
         self.check_complete(selection)?;
         let values = self.request_values(selection)?;
         self.check_complete(selection)?;
@@ -270,8 +279,9 @@ impl LazyKeyValueSnapshot {
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
-        // Read the latest state first: only the reply reveals the keys' mode, and a read at a
-        // revision would omit keys that are not in raft mode.
+        // First read without a revision, although the snapshot may have one. A read at a revision
+        // would omit the keys that are not in raft mode, and only the reply shows which mode the
+        // keys are in.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
         let oldest_allowed = self.earlier.revision.unwrap_or(0);
@@ -294,8 +304,9 @@ impl LazyKeyValueSnapshot {
         Ok(values)
     }
 
-    /// Returns the values from the previous snapshot, for a node that has not reached this
-    /// snapshot's revision.
+    /// Returns the values of `selection` from the previous snapshot. This is the fallback when the
+    /// node has not reached this snapshot's revision. Fails with `behind` if the previous snapshot
+    /// does not have them at that revision.
     fn earlier_values(&self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
             let message = "the node has older keys than those that were read before";
@@ -310,8 +321,9 @@ impl LazyKeyValueSnapshot {
         ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)
     }
 
-    /// Reads a selection, falling back to a stale read if that is allowed. Returns the revisions at
-    /// which keys in raft mode were read, and all items.
+    /// Reads a key or prefix from the node. If the cluster is unavailable and `--or-stale` is
+    /// given, retries with a stale read. Returns the revisions at which keys in raft mode were
+    /// read, and all items.
     fn call(
         &mut self,
         selection: &Selection,
@@ -343,18 +355,20 @@ impl LazyKeyValueSnapshot {
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
         let mut items = Vec::new();
-        // Once the snapshot has a revision, any state at least that new will do, so the node need
-        // not contact the leader.
+        // Once the snapshot has a revision, the node only needs to have reached that revision. So
+        // use a session read, which spares the node a round trip to the Raft leader.
         let min_revision = self.read.revision.filter(|_| self.freshness != Some(Read::Stale));
         let read = if min_revision.is_some() { Some(Read::Session) } else { self.freshness };
         self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);
             let counts = match header.mode {
-                // In raft mode, later pages are read at the revision of the first page.
+                // Record only the first page's revision: in raft mode, the later pages of a list
+                // are read at the same one.
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
-                // A prefix with several modes: each page has a revision of its own.
+                // The prefix has keys in several consistency modes, so each page is read at its own
+                // revision. Record it if the reply has a Raft term.
                 None => header.term.is_some(),
             };
             revisions.extend(header.revision.filter(|_| counts));
@@ -389,11 +403,11 @@ pub(super) fn denied_party(denial: &CliError) -> &str {
     subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
 }
 
-/// Returns a key that the user may read exactly if they may read the whole prefix; `None` for a
-/// single key.
+/// Returns a key for testing the user's permission for a prefix: they may read that key if and only
+/// if they may read all keys with the prefix. Returns `None` if `selection` is a single key.
 ///
-/// Access rules apply to prefixes, so the prefix itself is such a key. For the empty prefix, which
-/// is not a valid key, it is a Unicode noncharacter that no rule names.
+/// Access rules apply to prefixes, so the prefix itself is such a key. The empty prefix is not a
+/// valid key, so a Unicode noncharacter that no rule names is used instead.
 pub(super) fn probe(selection: &Selection) -> Option<Key> {
     let Selection::Prefix(prefix) = selection else { return None };
     Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()

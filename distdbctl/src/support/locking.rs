@@ -210,7 +210,7 @@ fn print_token(
     output.flush()
 }
 
-/// Why a lock that is held without a command is given up.
+/// Why `distdbctl` stops holding a lock in the case where the user gave no command to run.
 enum LockHoldEndReason {
     Over,
     Interrupted(Signal),

@@ -40,8 +40,8 @@ pub(crate) fn show(
     let mut reader = RolloutReader::open(&mut CliNodeClient::lasting(globals)?, &args.name)?;
     reader.warn_of_prefixes(output);
     let mut report = reader.read(true)?;
-    // A sick process that is behind may be about to take its turn. Poll until it is clear whether
-    // the rollout is complete without it.
+    // If only unhealthy processes still run with old keys, the rollout will count as complete
+    // unless one of them begins its restart soon. Poll until that is decided.
     let give_up_at = Instant::now() + QUEUE_TIME + FINAL_POLL;
     while report.is_excusing && Instant::now() < give_up_at {
         thread::sleep(FINAL_POLL);
@@ -108,8 +108,8 @@ pub(crate) fn wait(
     }
 }
 
-/// Waits for the rollout to exist and to have a known prefix. It gives up at `until`, so that a
-/// mistyped name does not wait for ever.
+/// Waits until the rollout `name` exists, and it is known which key prefix it rolls out. Gives up
+/// at `until`, so that a mistyped name does not wait for ever.
 fn await_appearance(
     globals: &GlobalFlags,
     name: &str,

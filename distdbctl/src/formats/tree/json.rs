@@ -11,7 +11,8 @@ use crate::formats::tree::{
 };
 
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
-    // Check the depth first, because `tree` parses the text again at each level of nesting.
+    // Refuse deeply nested JSON before building the tree. `tree` parses the text again at each
+    // level of nesting, so its cost grows with the depth.
     let mut nesting = JsonNesting::default();
     let mut line = 1;
     for byte in text.bytes() {

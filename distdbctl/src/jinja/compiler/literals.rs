@@ -12,13 +12,17 @@ use minijinja::syntax::SyntaxConfig;
 
 use crate::jinja::TemplateError;
 
-/// The prefix of the variables that replace literals; the literal's index follows it.
+/// The name prefix of the placeholder variables that hide a template's literals from MiniJinja's
+/// compiler. The literal's index completes the name.
 const VARIABLE: &str = "__distdb_literal_";
 
-/// A template's source with its literals replaced by variables, and the values of those literals.
+/// A template's source in which each string or number literal is replaced by a variable, and the
+/// values of those literals. This keeps MiniJinja's compiler from evaluating them differently from
+/// Python.
 #[derive(Debug, Default)]
 pub(crate) struct ExtractedJinjaLiterals {
-    /// The template without its literals. It has the same lines as the original.
+    /// The template's source with a placeholder variable for each literal. Line numbers are the
+    /// same as in the original.
     pub(crate) source: String,
     values: Vec<Value>,
     pub(crate) arguments: Vec<JinjaLiteralArgument>,

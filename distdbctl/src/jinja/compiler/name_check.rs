@@ -15,7 +15,8 @@ use crate::jinja::{TemplateError, functions, methods};
 /// The findings about a template that may be mistakes, but are not certain enough to refuse it.
 pub(crate) struct TemplateWarnings {
     pub(crate) warnings: Vec<TemplateError>,
-    /// The arguments of `keys()` that are mistakes unless some key has that prefix.
+    /// The prefixes in the template's calls of `keys()` that look like mistakes. Each has the error
+    /// to report if no key has that prefix.
     pub(crate) suspect_prefixes: Vec<(String, TemplateError)>,
 }
 
@@ -27,8 +28,8 @@ pub(crate) fn check(
     let names = JinjaNameChecker::new(program, environment);
     let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
-        // Refuse a second call of a block: unlike in Jinja2, it would see the variables around the
-        // call.
+        // Refuse a template that calls a `{% block %}` a second time. In MiniJinja the block would
+        // see the variables at the place of the call, but in Jinja2 it would not.
         if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
             return Err(TemplateError {
                 line,
@@ -54,8 +55,9 @@ struct JinjaNameChecker<'a> {
     environment: &'a Environment<'a>,
     /// The names of the variables and macros that the template defines.
     own: BTreeSet<&'a str>,
-    /// The template's string literals and assigned field names. A macro may be stored under such a
-    /// name, and then called like a method.
+    /// The template's string literals, and the field names that it assigns. A call `x.name()` with
+    /// such a name is not reported as an unknown method, because the template may have stored a
+    /// macro in that field.
     fields: BTreeSet<&'a str>,
     /// The filters and tests that the template checks for with `is filter` or `is test`, so they
     /// need not exist.
@@ -124,14 +126,14 @@ impl<'a> JinjaNameChecker<'a> {
         require(exists || self.optional.contains(name), "test", name)
     }
 
-    /// Returns a warning for each variable that is used in a loop, but is never set, tested or
-    /// given a default.
+    /// Returns a warning for each probably misspelt variable: one that is used in a loop, but is
+    /// never set, tested or given a default.
     fn undefined_in_loops(&self, program: &CompiledTemplate<'_>) -> Vec<TemplateError> {
         let mut used = BTreeMap::new();
         let mut guarded = BTreeSet::new();
         let mut loops = 0;
-        // The undefined variables that were read since the last output, which a test may still
-        // guard.
+        // The undefined variables that the template has read since it last printed something. If a
+        // test such as `is defined` follows, they get no warning.
         let mut recent = Vec::new();
         for (instruction, line) in program.instructions() {
             match *instruction {

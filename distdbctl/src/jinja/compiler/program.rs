@@ -44,8 +44,9 @@ impl<'a> CompiledTemplate<'a> {
         })
     }
 
-    /// Removes the added checks of `a[b]`, to get a better error message. MiniJinja names an
-    /// undefined value from the preceding instructions, which the jump to a check hides.
+    /// Removes the operand checks that were added to each `a[b]`, to get a better error message.
+    /// MiniJinja finds the name of an undefined value by looking at the preceding instructions, and
+    /// can't do so across the jump to a check.
     pub(crate) fn without_index_checks(mut self) -> Self {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
@@ -76,9 +77,11 @@ impl<'a> CompiledTemplate<'a> {
 fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
-    // End the program here. The added checks are appended after this jump, as detours.
+    // End the template's own code with a jump. The operand checks are appended after it, and so run
+    // only when an instruction jumps to them.
     let end = code.add(Instruction::Jump(u32::MAX));
-    // Checks count against the step limit, so `+` gets one only if the template can produce markup.
+    // `+` needs a check only if the template can mark text as safe for HTML. Add none otherwise,
+    // because each check uses up some of the template's limit on evaluation steps.
     let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
     let has_markup = literals
         .arguments
@@ -117,7 +120,8 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     }
 }
 
-/// Whether the `a[b]` at position `at` has a literal index that needs no check.
+/// Whether the `a[b]` at instruction `at` needs no check at run time, because `b` is a literal: an
+/// integer, or a string that is not the name of a method of Python's dicts.
 fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
     let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
@@ -125,8 +129,9 @@ fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
 }
 
-/// Returns how the result of the instruction `at` is used: the name of the test that is applied to
-/// it, or [`methods::STORED`] if it is assigned. Returns `None` for any other use.
+/// Returns what the template does with the result of the instruction `at`. That is the name of a
+/// Jinja test, such as `defined`, if the result is tested, or [`methods::STORED`] if it is assigned
+/// to a variable. Returns `None` for any other use.
 fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
     use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
     match code.get(at + 1) {
@@ -137,8 +142,8 @@ fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
     }
 }
 
-/// Returns `old` surrounded by checks of its operands or result, if MiniJinja's instruction accepts
-/// more than Python does. Returns `None` if it needs no checks.
+/// Returns the instruction `old` together with checks that refuse the operands or results that
+/// MiniJinja accepts but Python does not. Returns `None` if `old` needs no checks.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
 fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<Instruction<'a>>> {
     let load_purpose = || Instruction::LoadConst(purpose.into());
@@ -172,8 +177,9 @@ fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<In
     })
 }
 
-/// Appends `steps` to the program, followed by a jump back to the instruction after `at`. Returns
-/// the jump to them, which replaces the instruction `at`.
+/// Makes it possible to run `steps` in place of the instruction `at` without moving other
+/// instructions. Appends `steps` to the program, followed by a jump back to `at + 1`. Returns the
+/// jump to `steps`, which the caller stores at `at`.
 fn detour<'a>(
     code: &mut Instructions<'a>,
     at: u32,

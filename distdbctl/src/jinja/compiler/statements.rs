@@ -26,12 +26,14 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
-    /// The instructions that `break` or `continue` must run, last first, to close the scopes within
-    /// the innermost loop. `Return` marks a recursive call, which can't be closed this way.
+    /// The instructions that `break` or `continue` must run to close the scopes that are open
+    /// inside the innermost loop, from the last to the first. A `Return` entry marks the `else`
+    /// branch of a recursive loop, where both statements are refused.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
-    /// The variables that the scopes around the current statement may set.
+    /// The template's local variables at the statement being compiled: those that its enclosing
+    /// scopes may set.
     locals: Vec<&'a str>,
     /// The positions of instructions to disable at the end, since MiniJinja's generator can't
     /// remove any.
@@ -127,8 +129,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         body.iter().try_for_each(|statement| self.statement(statement))
     }
 
-    /// Compiles a body that has its own variables. `exits` are the instructions that close the
-    /// scope if it is left early.
+    /// Compiles `body` as a nested variable scope. `exits` are the instructions that close the
+    /// scope if a `break` or `continue` leaves it.
     fn scope(&mut self, body: &[Stmt<'a>], exits: &[Instruction<'a>]) -> Result<(), TemplateError> {
         self.exits.extend(exits.iter().rev().cloned());
         self.depth += 1;
@@ -218,7 +220,8 @@ impl<'a> JinjaStatementCompiler<'a> {
     ) -> Result<(), TemplateError> {
         self.code.compile_assignment(&for_loop.target);
         let outer = mem::take(&mut self.exits);
-        // Give each iteration its own frame, or macros would keep the variables of earlier ones.
+        // If the loop's body defines a macro, give each iteration a new frame of variables.
+        // Otherwise the macro would keep the variables of earlier iterations.
         if body.iter().any(|instruction| matches!(instruction, Instruction::BuildMacro(..))) {
             self.framed(&for_loop.body)?;
         } else {
@@ -228,10 +231,12 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles a loop that evaluates its `if` filter just before each iteration, rather than for
-    /// all items first. A recursive call runs the code from `PushLoop` to `PopLoopFrame`, so `if`
-    /// and `else` must lie between them. During the loop, a flag on the stack says whether `else`
-    /// will run.
+    /// Compiles `for x in list if condition` so that the condition is evaluated just before each
+    /// iteration, rather than for all items first.
+    ///
+    /// A recursive call of the loop runs only the code from `PushLoop` to `PopLoopFrame`, so the
+    /// condition and the loop's `else` branch must lie between the two. During the loop, a flag on
+    /// the stack says whether the `else` branch will run.
     fn stepwise_loop(
         &mut self,
         for_loop: &ForLoop<'a>,
@@ -245,8 +250,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         if let Some(condition) = early.filter(|_| is_counted) {
             self.select(&for_loop.target, condition);
         }
-        // Each level of recursion starts with the variables from before the loop. They are saved in
-        // a variable named after the loop's source text, which can't collide with another name.
+        // Save the variables from before the loop, because each level of a recursive loop must
+        // start with them. They are kept in a hidden variable. Its name is the loop's source text,
+        // so it can't collide with another name.
         let saved = &self.source[span.start_offset as usize..span.end_offset as usize];
         let mut names = assigned(body);
         names.extend(assigned(&compiled(|code| code.compile_assignment(&for_loop.target))));
@@ -292,8 +298,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles code that replaces the list on the stack with those of its items that meet
-    /// `condition`. While it runs, the selected items collect on the stack, below their count.
+    /// Compiles code that filters the list on top of the stack, keeping the items that meet
+    /// `condition`. While that code runs, the stack holds the items kept so far, with their count
+    /// on top.
     fn select(&mut self, target: &Expr<'a>, condition: &Expr<'a>) {
         self.add([Instruction::LoadConst(0.into()), Instruction::Swap]);
         self.code.start_for_loop(false, false);
@@ -315,8 +322,8 @@ impl<'a> JinjaStatementCompiler<'a> {
                 code.compile_stmt(statement);
             }
         });
-        // Refuse a nested block that reads a local variable: unlike in Jinja2, it would see that
-        // variable.
+        // Refuse a nested `{% block %}` that reads a local variable of an enclosing statement. In
+        // MiniJinja the block would see that variable, but in Jinja2 it would not.
         let local = variables(&body).into_iter().find(|name| self.locals.contains(name));
         if self.depth > 0
             && let Some(name) = local.or(uses_of_loop(&body).next().map(|_| "loop"))
@@ -359,7 +366,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         });
         let mut used = BTreeSet::from_iter(variables(&inner));
         used.retain(|name| !parameters.contains(name));
-        // The definition skips the body. A call enters it with the arguments on the stack.
+        // Put the macro's body inside an `if false`, so that defining the macro does not run it. A
+        // call jumps to `entry`, with the arguments on the stack.
         self.code.add_with_span(Instruction::LoadConst(false.into()), span);
         self.code.start_if();
         let entry = self.code.next_instruction();
@@ -435,8 +443,8 @@ fn finish_without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions
     code
 }
 
-/// Returns the instruction after each use of the variable `loop` that refers to a loop around
-/// `body`, rather than to one inside it.
+/// Finds where `body` uses the `loop` variable of its enclosing loop, ignoring that of any loop
+/// nested in `body`. Returns the instruction after each use, such as the read of `.index`.
 fn uses_of_loop<'a, 'b>(body: &'b [Instruction<'a>]) -> impl Iterator<Item = &'b Instruction<'a>> {
     let mut inner = Vec::new();
     body.windows(2).filter_map(move |pair| {
@@ -456,7 +464,8 @@ fn reads_position(body: &[Instruction<'_>]) -> bool {
         .any(|instruction| !matches!(instruction, Instruction::GetAttr("depth" | "depth0")))
 }
 
-/// Returns the longest leading part of the condition `a and b and ...` that `body` does not affect.
+/// Returns the part of a loop's condition `a and b and ...` that can be evaluated before the loop
+/// runs: the leading terms that read nothing that the loop's `body` sets.
 fn unchanging_part<'a, 'b>(
     mut condition: &'b Expr<'a>,
     body: &[Instruction<'a>],

@@ -72,8 +72,9 @@ fn unique(arguments: &[Value]) -> Result<Value, Error> {
     Ok(with_comparison_keys(arguments)?.into_iter().filter_map(first).collect())
 }
 
-/// Normalizes `value`, so that equal values also compare as equal in a `BTreeSet`. MiniJinja's
-/// ordering of maps depends on the order of their fields, although their equality does not.
+/// Normalizes `value`, so that a `BTreeSet` recognizes equal values as duplicates. This sorts the
+/// fields of maps, because MiniJinja's `Ord` distinguishes equal maps whose fields are in a
+/// different order.
 pub(crate) fn identity(value: &Value) -> Value {
     if let Ok(mut pairs) = python::pairs(value) {
         pairs.sort();
@@ -116,7 +117,8 @@ pub(crate) fn join(arguments: &[Value]) -> Result<Value, Error> {
 
 fn batch(arguments: &[Value]) -> Result<Value, Error> {
     let [all, mut count, filler] = bind(arguments, "value linecount fill_with")?;
-    // Without a filler, Jinja2 only compares with the count, so it accepts a float such as 2.0.
+    // Jinja2's `batch` accepts a float such as 2.0 as the batch size if `fill_with` is not given,
+    // because it then uses the size only in comparisons.
     if let (Some(whole), None) = (count.value()?.as_i64(), filler.optional()) {
         count.given = Some(whole.into());
     }

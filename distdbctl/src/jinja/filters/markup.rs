@@ -6,8 +6,8 @@ use minijinja::{AutoEscape, Error, State, Value};
 use crate::jinja::arguments::invalid;
 use crate::jinja::python;
 
-/// Marks the `result` of the filter `name` as markup where Jinja2 would. `all` are the filter's
-/// arguments.
+/// Marks the `result` of the filter `name` as safe for HTML (`Markup` in Python) if Jinja2 would do
+/// so. `all` are the filter's arguments.
 pub(crate) fn after_filter(
     state: &State<'_, '_>,
     name: &str,
@@ -28,8 +28,8 @@ pub(crate) fn after_filter(
     }
 }
 
-/// Marks `result`, or each of its items, as markup if it was derived from an `origin` that is
-/// markup.
+/// If `origin` is marked as safe for HTML, marks `result`, which was derived from it, as safe too.
+/// If `result` is a list, marks each of its items.
 pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
     if !origin.is_safe() {
         return Ok(result);
@@ -46,7 +46,8 @@ pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
     Ok(result.as_str().map(|text| Value::from_safe_string(text.to_owned())).unwrap_or(result))
 }
 
-/// Fails if Jinja2 would escape one of the values when it adds them to `origin`.
+/// Fails if `origin` is marked as safe for HTML, and one of `added` has characters such as `<`.
+/// Jinja2 would silently escape those when it combines the values.
 pub(crate) fn check_added(origin: &Value, added: &[Value]) -> Result<(), Error> {
     if origin.is_safe() && added.iter().any(needs_escaping) {
         return Err(invalid(

@@ -15,8 +15,9 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("round", round),
 ];
 
-/// The filter `bool`. In Ansible, only four words are true, and any other text is false. A true
-/// word with white space around it would silently be false, so it is refused.
+/// The filter `bool`. As in Ansible, only the words in `TRUE` are true, and any other text is
+/// false. Such a word with white space around it is an error, because it would silently count as
+/// false.
 pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     const TRUE: [&str; 4] = ["true", "yes", "on", "1"];
     let value = only(arguments)?;
@@ -115,7 +116,8 @@ fn pow(arguments: &[Value]) -> Result<Value, Error> {
     power.map(Value::from).ok_or_else(|| invalid("the power is out of range"))
 }
 
-/// The filter `round`. As in Jinja2, rounding up or down gives a float, even for an integer.
+/// The filter `round`. As in Jinja2, the methods `ceil` and `floor` give a float, even for an
+/// integer.
 fn round(arguments: &[Value]) -> Result<Value, Error> {
     let [value, precision, method] = bind(arguments, "value precision method")?;
     let method = method.string_or("common")?;

@@ -59,7 +59,9 @@ impl RegexSearch {
             start = whole.end();
             if whole.is_empty() {
                 let Some(next) = self.text[start..].chars().next() else { break };
-                // After an empty match, Python would look for a longer one at the same position.
+                // After an empty match, Python looks for a longer match at the same position, but
+                // this loop moves on. Refuse patterns with alternatives or lazy repetition, for
+                // which the results could differ.
                 if ["|", "*?", "??", "}?"]
                     .iter()
                     .any(|operator| self.regex.as_str().contains(operator))

@@ -72,7 +72,8 @@ fn hash(value: &Value) -> Option<u64> {
 /// An item of a set: its hash, and its value.
 type PythonSetEntry = (u64, Value);
 
-/// A hash table that probes and grows as a set of CPython does. Its size is a power of two.
+/// A hash table that imitates CPython's `set`, so that Ansible's set filters return items in the
+/// same order as in Python. Its size is a power of two.
 #[derive(Clone)]
 struct PythonSetTable {
     slots: Vec<Option<PythonSetEntry>>,
@@ -156,7 +157,8 @@ impl PythonSetTable {
         self
     }
 
-    /// Copies the set as CPython does. The copy may have another table size, and so another order.
+    /// Copies the set as CPython does, by inserting its items into a new table. That table may have
+    /// another size, so the copy may iterate in another order.
     fn copy(&self) -> Self {
         Self::of(0, None).merged(self)
     }

@@ -101,8 +101,8 @@ impl WordWrapOptions {
     }
 }
 
-/// Whether a line may break at position `at` of `word`: after a hyphen with two letters on each
-/// side, or around a dash as in `this--that`.
+/// Whether the filter `wordwrap` may break `word` at position `at`. It may after a hyphen that has
+/// two letters on each side, and before or after a dash as in `this--that`.
 fn may_break(word: &[char], at: usize) -> bool {
     let (before, after) = word.split_at(at);
     if before.ends_with(&['-']) == after.starts_with(&['-']) {
@@ -124,7 +124,8 @@ fn dashes<'a>(text: impl Iterator<Item = &'a char>) -> usize {
     text.take_while(|character| **character == '-').count()
 }
 
-/// Whether `text` begins with two letters, which may have a hyphen between them.
+/// Whether `text` begins like `ab` or `a-b`. The filter `wordwrap` breaks a word at a hyphen only
+/// if this holds on both sides.
 fn has_two_letters<'a>(mut text: impl Iterator<Item = &'a char>) -> bool {
     let is_letter = |character: &char| character.is_alphabetic() || *character == '_';
     text.next().is_some_and(is_letter)

@@ -40,8 +40,8 @@ fn read(arguments: &[Value]) -> Result<Value, Error> {
     )
 }
 
-/// Interprets an unquoted scalar. Returns `None` for unsupported ones, such as dates and numbers in
-/// base 60.
+/// Converts an unquoted YAML scalar to a template value, by the rules of YAML 1.1. Returns `None`
+/// for unsupported kinds, such as dates and numbers in base 60.
 fn scalar(text: &str) -> Option<Value> {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Some(().into()),

@@ -29,23 +29,25 @@ use crate::term::exit::CliExitCode;
 use crate::term::helper_processes::pid_of;
 use crate::term::inherited;
 
-/// The settings that `register` passes to the guard on its command line.
+/// The settings of the guard process that runs the health checks of `register`. They are passed on
+/// its command line.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CheckGuardSettings {
-    /// The time limit of each run of the check.
+    /// The time limit of each execution of the health check.
     pub(crate) timeout: Duration,
     pub(crate) setup: ChildSetup,
 }
 
 impl CheckGuardSettings {
-    /// Builds the guard's command line. Spawn it with a socket as its stdin; it reports to that
-    /// socket too.
+    /// Builds the command line of the guard process that runs the health check `words`. Spawn it
+    /// with a socket as its stdin, on which it receives requests and sends results.
     pub(crate) fn command(&self, words: &[OsString]) -> Command {
         self.setup.command(CHECK_GUARD, self, words)
     }
 }
 
-/// The guard's main function: runs checks on request, until its parent is gone.
+/// The main function of the guard process for health checks. It runs the check `words` each time
+/// its parent requests it, until the parent is gone.
 pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitCode {
     inherited::close_all();
     let outcome = CheckGuard::new(settings).and_then(|mut guard| guard.serve(words));
@@ -55,7 +57,8 @@ pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitC
 
 struct CheckGuard {
     parent: File,
-    /// Becomes readable when a child has ended, or when a signal arrives that the guard ignores.
+    /// A self-pipe that becomes readable on SIGCHLD. SIGTERM, SIGINT and SIGHUP also write to it,
+    /// and have no other effect on this process.
     child_signals: UnixStream,
     alarm: BootClockTimer,
     timeout: Duration,
@@ -64,13 +67,14 @@ struct CheckGuard {
 impl CheckGuard {
     fn new(settings: &CheckGuardSettings) -> io::Result<Self> {
         prctl::set_child_subreaper(true)?;
-        // Unblock the signals and use handlers instead: the checks would inherit a signal mask, but
-        // not a handler.
+        // Unblock the signals that distdbctl has blocked, because the health checks would inherit
+        // the signal mask. This process uses handlers instead, which are reset on exec.
         settings.setup.blocked_signals.unblock()?;
         SigSet::from(Signal::SIGCHLD).thread_unblock()?;
         let (child_signals, sender) = UnixStream::pair()?;
-        // Survive terminating signals: `pkill distdbctl` also reaches the guard, which must outlive
-        // its parent to end the check.
+        // Catch the terminating signals too, so that they don't kill this guard process. `pkill
+        // distdbctl` signals both the guard and its parent, and the guard must survive to kill the
+        // running health check.
         for signal in [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
             signal_hook::low_level::pipe::register(signal as i32, sender.try_clone()?)?;
         }
@@ -96,8 +100,8 @@ impl CheckGuard {
         Ok(())
     }
 
-    /// Waits until the check and its descendants are gone. Returns the check's exit code, or `None`
-    /// if it had to be killed.
+    /// Waits until the health check and its descendants are gone. Returns the check's exit code, or
+    /// `None` if it was killed because it timed out or this process's parent is gone.
     fn supervise(&mut self, mut check: Child) -> io::Result<Option<CliExitCode>> {
         let kill_at = BootClockInstant::now() + self.timeout;
         self.report(&GuardProcessReport::Started(pid_of(&check).as_raw()))?;
@@ -114,7 +118,8 @@ impl CheckGuard {
             }
             let child_signals = self.child_signals.as_fd();
             waiting::until_readable([self.parent.as_fd(), child_signals, self.alarm.as_fd()]);
-            // Drain the socket. It is never closed, so the result doesn't matter.
+            // Call `has_ended` only to discard the bytes that the signal handlers have written.
+            // This socket is never closed, so the result doesn't matter.
             waiting::has_ended(child_signals);
         }
     }

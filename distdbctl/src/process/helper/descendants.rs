@@ -37,18 +37,19 @@ pub(crate) fn end(kill_at: BootClockInstant) {
     kill_except(&[]);
 }
 
-/// Returns the current descendants of this process. If it has no children, /proc is not read.
+/// Returns the current descendants of this process. It skips the scan of /proc if this process has
+/// no children.
 pub(crate) fn present() -> Vec<Pid> {
     if has_children() { of(getpid()) } else { Vec::new() }
 }
 
-/// The names and pids of the running processes that [`except`] lists, for a message. `None` if
-/// there are none.
+/// Returns the names and pids of this process's running descendants, for a message; `None` if there
+/// are none. Like [`except`], it omits `bystanders` and distdbctl's own helper processes.
 pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     let mut running = in_proc_except(bystanders, &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
-    // Omit the guard of a nested `distdbctl`: its name is just "exe", and that `distdbctl` is
-    // listed anyway.
+    // Omit the guard process with which a nested `distdbctl` supervises its command. Its name would
+    // show as just "exe", and the nested `distdbctl` is listed anyway.
     running.retain(|pid| !read(&format!("/proc/{pid}/cmdline")).starts_with("distdbctl\0__guard"));
     let name = |pid: &Pid| {
         // A process chooses its name, so control characters must not reach a terminal or a log.
@@ -81,7 +82,8 @@ pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
     run.iter().filter_map(leftover).collect()
 }
 
-/// Kills the processes that [`except`] lists, and waits until they are gone.
+/// Kills the descendants of this process, and waits until they are gone or `KILL_MAX` has passed.
+/// Like [`except`], it spares `bystanders` and distdbctl's own helper processes.
 pub(crate) fn kill_except(bystanders: &[Pid]) {
     let mut first_kill = None;
     loop {
@@ -93,7 +95,8 @@ pub(crate) fn kill_except(bystanders: &[Pid]) {
         for process in remaining {
             let _ = kill(process.pid, Signal::SIGKILL);
         }
-        // The limit is checked after the kill, because this process may be paused at any time.
+        // Check the time limit only after sending SIGKILL. Otherwise, if this process was paused
+        // for long, it could give up without having signalled the processes that it has just found.
         let now = BootClockInstant::now();
         if now >= *first_kill.get_or_insert(now) + KILL_MAX {
             return;
@@ -153,7 +156,9 @@ fn has_children() -> bool {
     waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
-/// Returns the same processes as [`except`], but with their pids as /proc shows them.
+/// Returns the descendants of this process, without `bystanders`, distdbctl's helper processes, and
+/// the descendants of both. Unlike in [`except`], the pids are those that /proc shows, which may
+/// belong to another PID namespace.
 fn in_proc_except(bystanders: &[Pid], parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> {
     let helpers = helper_processes::pids();
     let to_local = local_pids();

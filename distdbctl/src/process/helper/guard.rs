@@ -51,38 +51,43 @@ use crate::term::exit::CliExitCode;
 use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
-/// The settings that the holder passes to the guard on its command line.
+/// The settings of the guard process that supervises a user's command. `distdbctl` passes them on
+/// the guard's command line.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct GuardProcessSettings {
-    /// The pipe from which the guard reads each [`RunInstruction`].
+    /// The pipe from which the guard process reads each [`RunInstruction`] that `distdbctl` sends.
     pub(crate) instructions: RawFd,
-    /// The pipe to which the guard writes each [`GuardProcessReport`].
+    /// The pipe on which the guard process sends each [`GuardProcessReport`] to `distdbctl`.
     pub(crate) reports: RawFd,
     pub(crate) run: RunSettings,
 }
 
 impl GuardProcessSettings {
-    /// Builds the command line of a guard that runs `words`.
+    /// Builds the command line of a guard process, which starts and supervises the user's command
+    /// `words`.
     pub(crate) fn command(&self, words: &[OsString]) -> Command {
         self.run.setup.command(GUARD, self, words)
     }
 }
 
-/// A message from the guard to the holder, on one line.
+/// A message from the guard process, which supervises a user's command, to the `distdbctl` that
+/// started the guard. It is sent as one line of JSON.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum GuardProcessReport {
-    /// The process of the command exists, with this pid.
+    /// The process for the user's command was created, and has this pid.
     Started(i32),
     /// The command has ended with this exit code, but some of its descendants still run.
     CommandEnded(u8),
-    /// A notice for the user, with the names and pids of the processes that still run.
+    /// A notice for the user that the command is slow to end or is being killed. The string has the
+    /// names and pids of the processes that still run.
     Notice(StopNotice, String),
-    /// The command and all its descendants are gone, or may stay. This is the last report.
+    /// The command has ended, and its descendants are gone or are allowed to keep running. This is
+    /// the guard process's last message.
     Ended {
-        /// The command's exit code.
+        /// The exit code of the user's command.
         code: u8,
-        /// Whether the guard has stopped the run because its deadline had passed.
+        /// Whether the guard process stopped the command because its deadline had passed.
         is_late: bool,
     },
 }
@@ -95,11 +100,12 @@ impl GuardProcessReport {
     }
 }
 
-/// The guard's main function: starts the command `words`, and supervises it until the run is over.
+/// The main function of the guard process. It starts the user's command `words`, and stops it and
+/// its descendants if the lease is not renewed in time.
 pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExitCode {
     if BootClockInstant::now() >= settings.run.deadlines.kill_at {
-        // The holder was paused before it started this guard, so another client may have the lock
-        // by now.
+        // The lease's deadline has already passed, because the parent `distdbctl` was paused. Don't
+        // start the command: another client may have the lock by now.
         return CliExitCode::LEASE_LOST;
     }
     match GuardProcess::begin(settings, words) {
@@ -114,7 +120,8 @@ pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExi
 
 struct GuardProcess {
     instructions: File,
-    /// The bytes of an instruction that has only partly arrived from the holder.
+    /// The start of an instruction from the parent `distdbctl`, buffered until the rest of its line
+    /// arrives.
     partial_line: Vec<u8>,
     reports: File,
     signals: &'static UnixSignalReader,
@@ -138,9 +145,10 @@ impl GuardProcess {
             let _ = close(fd);
         }
         if settings.run.setup.shares_group {
-            // Start a new session, not just a new process group. A parent in another group of the
-            // same session would keep the job's group from ever counting as orphaned. Ctrl-Z could
-            // then stop the job where no shell can resume it.
+            // Move this guard process to a new session, not just a new process group. The kernel
+            // ignores Ctrl-Z for an orphaned process group, which no shell can resume. But the
+            // command's group never counts as orphaned while its parent, this guard, is in another
+            // group of the same session.
             setsid()?;
         }
         report(&reports, &GuardProcessReport::Started(run.command_pid().as_raw()));
@@ -174,7 +182,8 @@ impl GuardProcess {
         CliExitCode::BROKEN
     }
 
-    /// Passes the instructions that have arrived to the run. Returns `false` if the holder is gone.
+    /// Reads and applies the instructions that the parent `distdbctl` has sent, without blocking.
+    /// Returns `false` if the parent is gone.
     fn read_instructions(&mut self) -> bool {
         let mut buffer = [0; 4096];
         loop {
@@ -189,7 +198,8 @@ impl GuardProcess {
         }
     }
 
-    /// Passes each complete line to the run. Returns `false` if a line is not a valid instruction.
+    /// Parses and applies each complete line that the parent `distdbctl` has sent. Returns `false`
+    /// if a line is not a valid instruction.
     fn handle_complete_lines(&mut self) -> bool {
         while let Some(end) = memchr::memchr(b'\n', &self.partial_line) {
             let line: Vec<_> = self.partial_line.drain(..=end).collect();
@@ -203,6 +213,7 @@ impl GuardProcess {
 }
 
 fn report(mut reports: &File, report: &GuardProcessReport) {
-    // Ignore errors: if the holder is gone, the guard soon notices on the instruction pipe.
+    // Ignore errors. If the parent `distdbctl` is gone, this process soon notices, because the pipe
+    // that brings its instructions is closed.
     let _ = reports.write_all(&report.to_line());
 }

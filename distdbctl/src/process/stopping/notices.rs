@@ -51,7 +51,8 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
             "warning: killed what still ran {}s after the command had ended: {processes}",
             ORPHAN_WAIT_MAX.as_secs()
         ),
-        // The user has asked for the kill, or gets another message about its cause.
+        // Print nothing for these kills: either the user has asked for them, or another message
+        // already reports their cause.
         StopNotice::Killed(
             KillReason::LeaseDeadline
             | KillReason::StopDeadline
@@ -61,7 +62,8 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
     })
 }
 
-/// What `distdbctl` no longer does for a command that survives a stop, as the end of a sentence.
+/// Returns the end of the warning about a command that was asked to stop but still runs. It names
+/// the consequence for this `kind` of command, and may be empty.
 fn effect_of_stop(kind: CommandKind) -> &'static str {
     match kind {
         CommandKind::Registered => ", so the service is no longer registered",

@@ -12,14 +12,15 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::term::answer;
 
-/// The size limit of the buffer. With more changes than this, reading all keys again costs little
-/// in comparison.
+/// The size limit of the buffered watch events. Beyond it, all keys are read again instead, which
+/// costs little compared with so many changes.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The estimated memory overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 128;
 
-/// The buffered changes of watched keys.
+/// The changes that watches have delivered, buffered until they can be applied to the local copy of
+/// the keys.
 ///
 /// Invariant: unless `needs_read` is set, `changes` holds every delivered change with a revision
 /// above `complete_after`.
@@ -38,7 +39,9 @@ impl ChangeLog {
     pub(super) fn on_event(&mut self, event: &Event) {
         match event {
             Event::Begun(watch, begun) => {
-                // When the watches restart, drop everything: the cluster may have been replaced.
+                // The start of watch 0 means that all watches are restarting. Drop the buffered
+                // changes, because the cluster may have been replaced by one with unrelated
+                // revisions.
                 if *watch == 0 {
                     *self = Self::default();
                 }
@@ -62,8 +65,8 @@ impl ChangeLog {
         }
     }
 
-    /// Records that the keys were read, with those in raft mode at `revision`. Drops the changes up
-    /// to it.
+    /// Records that the keys were read again, and drops the buffered changes that this read
+    /// includes. `revision` is the revision at which the keys in raft mode were read.
     pub(super) fn on_read(&mut self, revision: Option<u64>) {
         self.needs_read = false;
         self.take_up_to(revision.unwrap_or(0));
@@ -77,13 +80,14 @@ impl ChangeLog {
         !self.changes.is_empty()
     }
 
-    /// Whether the buffered changes suffice to update a copy that is at `revision`.
+    /// Whether the buffer holds every change after `revision`, so that a local copy of the keys at
+    /// that revision can be updated without reading from the node.
     pub(super) fn continues(&self, revision: u64) -> bool {
         !self.needs_read && self.complete_after <= revision
     }
 
-    /// Updates `copy` to `reached`, a revision that all watches have reached. Requires
-    /// [`Self::continues`] for the copy's revision.
+    /// Applies the buffered changes up to the revision `reached` to `copy`. All watches must have
+    /// reached that revision, and [`Self::continues`] must hold for the copy's revision.
     pub(super) fn apply(&mut self, copy: &mut KeyCopy, reached: u64) {
         for (revision, key, value) in self.take_up_to(reached) {
             if Some(revision) <= copy.revision {

@@ -27,7 +27,8 @@ pub(super) struct KeyPrefetcher {
     /// Every key that was ever passed to [`Self::expect`], so that none is queued twice.
     known: BTreeSet<Key>,
     expected: Vec<Key>,
-    /// Keys in raft mode that can't be fetched until the snapshot has a revision.
+    /// Keys in raft mode whose prefetch is postponed. They must be read at the snapshot's revision,
+    /// which is not known until the snapshot has read its first key in raft mode.
     postponed: Vec<Key>,
     /// The prefetched items; `None` for a key that does not exist.
     fetched: BTreeMap<Key, Option<Item>>,
@@ -76,13 +77,14 @@ impl KeyPrefetcher {
         keys: &[Key],
         revision: Option<u64>,
     ) -> Result<(), CliError> {
-        // Read the latest state first: only the reply reveals a key's mode, and only keys in raft
-        // mode can be read at a revision.
+        // First read all keys without a revision. Only keys in raft mode can be read at the
+        // snapshot's revision, and only the reply shows which mode a key is in.
         let mut of_other_revisions = Vec::new();
         for (key, header, item) in read_local(client, keys, None)? {
             if header.mode != Some(Mode::Raft) {
-                // Leave a missing key to the ordinary read: it may be moving to raft mode, which a
-                // stale read does not notice.
+                // Don't cache that a key is missing, but let the normal read fetch it later. The
+                // key may be in the middle of a move to raft mode, which this stale read would not
+                // notice.
                 if item.is_some() {
                     self.fetched.insert(key, item);
                 }
@@ -103,7 +105,8 @@ impl KeyPrefetcher {
     }
 }
 
-/// Reads keys with stale reads, and omits those for which the node returns an error.
+/// Reads `keys` from the node's local state, without consulting the Raft leader. Keys for which the
+/// node returns an error are omitted from the result.
 fn read_local(
     client: &mut CliNodeClient,
     keys: &[Key],

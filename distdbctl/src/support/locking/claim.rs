@@ -45,8 +45,8 @@ pub(crate) struct PendingLockClaim<'a> {
     interrupt: BorrowedFd<'a>,
     /// The claim's own client, so that waiting for the lock doesn't block the lease's keep-alives.
     client: CliNodeClient,
-    /// The value of [`HeldLease::reconnects`] when the claim was sent. If it changes, the claim is
-    /// sent again on a new connection.
+    /// The value of [`HeldLease::reconnects`] when the lock request was sent. A change means that
+    /// the node seems to have failed, so the request is sent again on a new connection.
     reconnects: u64,
 }
 
@@ -97,8 +97,9 @@ impl<'a> PendingLockClaim<'a> {
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
                 return Ok(LockClaimOutcome::Held(token));
             }
-            // The lock is granted, but the lease is not fresh yet. Give up eventually: keep-alives
-            // that commit too late to count would otherwise hold the lock forever.
+            // The lock is granted, but too little of the lease's TTL is left to start the command.
+            // Wait for a renewal only until a deadline. Keep-alives that are always confirmed too
+            // late would otherwise hold the lock forever without the command starting.
             if token.is_some()
                 && renew_by
                     .get_or_insert_with(|| self.held_lease.request_deadline())
@@ -124,8 +125,8 @@ impl<'a> PendingLockClaim<'a> {
         }
     }
 
-    /// Sends or resends the lock request when it is time to, and returns the token once it is
-    /// granted.
+    /// Sends or resends the lock request if that is due, and checks for the reply. Returns the
+    /// fencing token once the lock is granted.
     fn turn(&mut self) -> Result<Option<u64>, CliError> {
         if self.reconnects != self.held_lease.reconnects() {
             self.client = self.held_lease.another_client();

@@ -24,14 +24,16 @@ use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The least time allowed for revoking a lease. A live node accepts a connection at once.
+/// The minimum timeout for revoking a lease, even if the lease is about to expire. It can be short,
+/// because a live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
 
 /// The least time allowed for granting a lease, however short the wait for the lock is.
 const GRANT_MIN: Duration = Duration::from_secs(1);
 
-/// A user's lease with a longer TTL is renewed as often as one with this TTL, because only an
-/// unanswered keep-alive reveals that a node hangs.
+/// The longest TTL that is assumed for a lease that the user has granted. A lease with a longer TTL
+/// is thus renewed more often than it needs, because only an unanswered keep-alive reveals that a
+/// node hangs.
 const ADOPTED_TTL_MAX: Duration = Duration::from_secs(10);
 
 /// A lease, with the client that keeps it alive.
@@ -84,13 +86,13 @@ impl HeldLease {
     ) -> Result<Self, CliError> {
         let left = || give_up_at.map_or(Duration::MAX, BootClockInstant::remaining);
         loop {
-            // Limit each attempt: the lease's remaining time is counted from the start of the
-            // attempt that gets it.
+            // Give each attempt its own timeout. The lease's TTL is counted from the start of the
+            // successful attempt, so a long attempt would use up much of it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
             let error = match request(&mut client, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
-                // Don't report an unknown outcome: a lease that nobody uses doesn't matter to the
-                // user.
+                // Report plain `no_leader` instead of an unknown outcome. The lease may have been
+                // granted, but an unused lease doesn't matter to the user.
                 Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
@@ -139,14 +141,16 @@ impl HeldLease {
         Ok(())
     }
 
-    /// Sends a request that stores the result of the work. It is retried for at least one TTL,
-    /// because a lost result means that the work is done twice.
+    /// Sends the request that stores the result of the user's command, as for `once` or a queue's
+    /// job. It is retried for at least the lease's TTL, because without a stored result the command
+    /// would be run again.
     pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
         let reply = self.client.another().call_until(request, self.request_deadline())?;
         Ok(reply.result.expect("it is good news"))
     }
 
-    /// Returns a deadline after the client's timeout, or after one TTL if that is longer.
+    /// Returns the deadline for a request that starts now: after the client's timeout or the
+    /// lease's TTL, whichever is longer.
     pub(crate) fn request_deadline(&self) -> Deadline {
         Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
     }
@@ -194,7 +198,8 @@ impl HeldLease {
     /// Releases the lock `claim`, if any, and revokes the lease. If that times out, both end when
     /// the lease expires.
     pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
-        // Use a new connection: the reply to a keep-alive may still be pending on the old one.
+        // Release the lock and the lease over a new connection, because the reply to a keep-alive
+        // may still be pending on the existing connection.
         let mut client = self.client.another();
         let last = self.deadlines().kill_at.remaining();
         let last = last.clamp(CONNECT_MAX, client.timeout().max(CONNECT_MAX));
@@ -203,7 +208,8 @@ impl HeldLease {
             let by = Claimant::Token(token);
             let unlock = Request::Unlock(Unlock { name: name.clone(), by });
             match client.call_until::<Unlocked>(&unlock, deadline) {
-                // A user who has lost the permission for the lock may still revoke the lease.
+                // Fail on any error but `denied`. A user who has lost the permission for the lock
+                // can still revoke the lease, which releases the lock too.
                 Err(error) if error.code != CliErrorCode::Node(ErrorCode::Denied) => {
                     return Err(error);
                 }
@@ -231,7 +237,8 @@ fn grant(
     deadline: Deadline,
 ) -> Result<(LeaseId, KeepAlive), CliError> {
     let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
-    // Count the TTL from the first try. The request may be retried, and the earliest time is safe.
+    // Count the lease's TTL from before the first attempt. The request may be retried, and the
+    // earliest start never overestimates the time that is left.
     let sent = Clock::Boot.now();
     let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
     Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))

@@ -17,8 +17,8 @@ const MISSING_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct PlainTemplate {
-    /// The template's sections in order. A section with a prefix is an `{{#each}}` block, and is
-    /// repeated for each key with that prefix.
+    /// The template, split at the start and end of each `{{#each PREFIX}}` block. A piece with
+    /// `Some(prefix)` is the body of a block, and is repeated for each key with that prefix.
     runs: Vec<(Option<String>, Vec<TemplatePart>)>,
     /// Tags that look like the syntax of another template language, each with its error message.
     /// The error is raised only if the tag matches no key.
@@ -81,8 +81,9 @@ impl PlainTemplate {
         }
     }
 
-    /// Adds a tag to the template. If it looks like another template language, returns the keys
-    /// that it selects, and the error message to use if none exists.
+    /// Adds the contents of one `{{...}}` tag to the template. If the tag looks like the syntax of
+    /// another template language, returns the key or prefix that it would read, and the error
+    /// message to show if no such key exists.
     fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
             ("/each", true) => self.runs.push((None, Vec::new())),

@@ -27,7 +27,8 @@ pub(super) struct TemplateFile {
     name: String,
     language: TemplateLanguage,
     mode: u32,
-    /// Whether the template is a regular file. A pipe can't be read again on SIGHUP.
+    /// Whether the template is a regular file, which `render` can reload on SIGHUP. A pipe can be
+    /// read only once.
     is_file: bool,
 }
 

@@ -26,7 +26,8 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The columns of the table of processes. The last is omitted if no process is sick.
+/// The columns of the table of processes that `rollout` prints. `reason` says why a process is
+/// unhealthy, and is omitted if none is.
 const COLUMNS: [&str; 5] = ["host:pid at node", "revision", "keys", "health", "reason"];
 
 /// The progress of a rollout. `rollout` prints it as JSON.
@@ -35,15 +36,16 @@ pub(super) struct RolloutReport {
     name: String,
     pub(super) state: RolloutProgress,
     prefix: Option<String>,
-    /// The revision of the current keys.
+    /// The revision of the newest version of the keys that are rolled out.
     revision: Option<u64>,
     #[serde(flatten)]
     records: RolloutRecords,
     processes: Vec<ListedProcess>,
-    /// Whether `good` names the current keys.
+    /// Whether the newest version of the keys is the one that the rollout has recorded as good.
     #[serde(skip)]
     is_good: bool,
-    /// This field and the next two combine the fields of each prefix's [`ProgressLook`].
+    /// The warnings about the rollout, collected from the [`ProgressLook`] of each of its prefixes.
+    /// The next two fields are combined from all prefixes too.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
     #[serde(skip)]
@@ -54,20 +56,24 @@ pub(super) struct RolloutReport {
 
 pub(super) struct RolloutReader {
     name: String,
-    /// The rollout's records when this reader was opened.
+    /// Which versions of the keys the rollout had recorded as `good`, `trying` and `failed` when
+    /// this reader was opened.
     first_records: RolloutRecords,
-    /// A store and a tracker for each prefix that the rollout's processes use. If no process is
-    /// listed, the prefix comes from the records.
+    /// For each key prefix that is rolled out: the access to the rollout's keys, and the tracker of
+    /// its progress. The prefixes are those that the rollout's processes report. Without any such
+    /// report, the prefix is taken from the `good`, `trying` or `failed` record.
     stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
     opened_at: Instant,
 }
 
 impl RolloutReader {
-    /// Finds the prefixes of the rollout `name`. Fails with `not_found` if it has no keys.
+    /// Opens the rollout `name`, and finds out which key prefixes it rolls out. Fails with
+    /// `not_found` if the cluster stores nothing about that rollout.
     pub(super) fn open(client: &mut CliNodeClient, name: &str) -> Result<Self, CliError> {
         let hello: Hello = client.call(&Request::Hello)?;
         let directory = rollout::directory(name);
-        // Reuse the caller's connection: the caller may poll, and over SSH each new one is a login.
+        // List the rollout's keys over the caller's connection, by swapping it in and back out. The
+        // caller may call this repeatedly, and over SSH each new connection costs a login.
         let mut lister = LazyKeyValueSnapshot::new(client.another(), &hello);
         std::mem::swap(lister.client(), client);
         let listed = lister.read_apart(&directory, None, None);
@@ -87,7 +93,9 @@ impl RolloutReader {
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
         let mut prefixes: BTreeSet<_> = processes.filter_map(|report| report.runs.prefix).collect();
         if prefixes.is_empty() {
-            // Even a record from an earlier cluster is good enough to learn the prefix.
+            // No process reports a prefix, so take it from the rollout's `failed`, `trying` or
+            // `good` record. Even a record that was written in another cluster names the right
+            // prefix.
             let prefix_in = |name| {
                 let item = items.iter().find(|item| part(item) == name)?;
                 records::parse::<RolloutRecord>(item)?.prefix
@@ -128,9 +136,9 @@ impl RolloutReader {
         }
     }
 
-    /// Reads the rollout's progress; with several prefixes, that of the least advanced one.
-    /// `is_last` means that the caller won't read again, so the warnings list all processes that
-    /// are behind.
+    /// Reads the rollout's progress. If it rolls out several key prefixes, reports the least
+    /// advanced one. Set `is_last` if no further read follows: the warnings then list all processes
+    /// that still run with old keys.
     pub(super) fn read(&mut self, is_last: bool) -> Result<RolloutReport, CliError> {
         let mut looks = Vec::new();
         for (store, tracker) in self.stores.values_mut() {

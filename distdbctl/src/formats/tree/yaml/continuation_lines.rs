@@ -4,13 +4,13 @@
 //! that they belong to. PyYAML and Compose accept any indentation, so many files have a `]`
 //! directly below its field name. Leading spaces on such a line are not part of any value.
 
-/// The most bytes of indentation that are added. Without a limit, a deeply indented field with very
-/// many short lines could exhaust the memory.
+/// The most bytes of indentation that are added to a YAML text so that the parser accepts it.
+/// Without a limit, a deeply indented field with very many short lines could exhaust the memory.
 const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Returns `text` with its continuation lines indented; all lines keep their numbers. Returns
-/// `None` if no line needs it, if too much would be added, or if a document ends inside brackets or
-/// quotes.
+/// Indents the YAML lines that continue an open bracket or quote, because the parser refuses them
+/// otherwise. Line numbers don't change. Returns `None` if no line needs it, if too much would be
+/// added, or if a document ends inside brackets or quotes.
 pub(super) fn indented(text: &str) -> Option<String> {
     let mut all = String::new();
     let mut open = OpenYamlSyntax::default();
@@ -41,10 +41,12 @@ pub(super) fn indented(text: &str) -> Option<String> {
 struct OpenYamlSyntax {
     brackets: usize,
     quote: Option<u8>,
-    /// Whether an unquoted scalar is open. Within one, quotes are plain text. Outside brackets, the
-    /// same holds for brackets, and for all lines that are indented deeper than `parent`.
+    /// Whether the position is inside an unquoted YAML scalar, where a quote is plain text. Unless
+    /// the scalar is within `[...]` or `{...}`, a bracket is plain text too, and the scalar
+    /// continues on lines that are indented deeper than `parent`.
     is_in_scalar: bool,
-    /// The column of the last field name or list dash outside brackets.
+    /// The column of the last YAML field name or list dash outside brackets. The further lines of
+    /// its value must be indented deeper than this.
     parent: usize,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Res
 struct YamlWriter {
     text: String,
     column: usize,
-    /// Whether the line has only blanks and the dashes of lists so far.
+    /// Whether the current line of YAML output has only indentation and list dashes (`- `) so far.
     is_in_margin: bool,
     step: usize,
     width: usize,
@@ -46,7 +46,8 @@ struct YamlWriter {
 }
 
 impl YamlWriter {
-    /// Writes `value`. `outer` is the indentation of the list or map that contains it.
+    /// Writes `value` as YAML. `outer` is the indentation of the list or map that contains it, or
+    /// `None` at the top level.
     fn value(
         &mut self,
         value: &Value,
@@ -82,7 +83,8 @@ impl YamlWriter {
             self.put(if is_map(value) { "}" } else { "]" });
             return Ok(());
         }
-        // A list that is the value of a map's field is not indented further than the field's name.
+        // Choose the indentation of the items. As in Ansible's YAML, the dashes of a list that is a
+        // field's value stand directly below the field's name.
         let own = outer
             .map_or(0, |outer| if is_list(value) && !self.is_in_margin { outer } else { inner });
         for (name, part) in &parts {
@@ -144,7 +146,8 @@ impl YamlWriter {
         Ok(())
     }
 
-    /// Writes `body`, breaking the line at the first blank beyond the width.
+    /// Writes the text `body` of a YAML scalar. Once a line is longer than `self.width`, it is
+    /// broken at the next blank, and continues at `indent`.
     fn fold(&mut self, body: &str, indent: usize, has_escapes: bool) -> Result<(), Error> {
         for (at, next) in body.char_indices() {
             let before = &body[..at];
