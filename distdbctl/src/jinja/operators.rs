@@ -118,9 +118,10 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// Fails if Jinja2 would escape an operand of `left + right` for HTML. Returns the operands in
-/// reverse order, to be unpacked onto MiniJinja's stack. Last comes an operand that is marked as
-/// safe for HTML, if any, so that the filter [`LIKE`] can mark the sum too.
+/// Fails if Jinja2 would escape an operand of `left + right` for HTML although autoescaping is off.
+/// Returns the operands in reverse order, to be unpacked onto MiniJinja's stack. Last comes an
+/// operand that is marked as safe for HTML, if any, so that the filter [`LIKE`] can mark the sum
+/// too.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;

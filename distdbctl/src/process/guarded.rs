@@ -58,8 +58,8 @@ pub(crate) fn guard_was_killed() -> CliError {
     Failure::new(ErrorCode::Internal, message).into()
 }
 
-/// One execution of a user's command under a guard: a helper process that is the command's parent,
-/// and kills it if this process dies or does not renew the lease in time.
+/// One execution of a user's command under a guard: a helper process that is the command's parent.
+/// The guard ends the command if this process dies, or holds a lease and does not renew it in time.
 pub(crate) struct GuardedCommand {
     guard: Child,
     instructions: PipeWriter,
@@ -300,8 +300,8 @@ impl GuardedCommand {
         }
         match (self.command, status) {
             // The guard process reported no pid, so it failed to start the command: pass on its
-            // exit code. This does not follow after SIGKILL, which may have hit it between the
-            // start and the report.
+            // exit code. A guard that died of SIGKILL is excluded, because it may have started the
+            // command without reporting it.
             (None, Ok(status)) if status.signal() != Some(Signal::SIGKILL as i32) => {
                 RunEnd::Exited(CliExitCode::of_child(status))
             }

@@ -103,9 +103,9 @@ impl KeyChangeWatcher {
         self.has_begun = false;
     }
 
-    /// Waits for a change of a watched key, for a terminating signal, or until `until`. If the
-    /// caller handles SIGHUP as a request to reload, a pending SIGHUP ends the wait with the same
-    /// outcome as reaching `until`.
+    /// Waits for a change of a watched key, for a terminating signal, or for the deadline `until`.
+    /// If the caller handles SIGHUP as a request to reload, a pending SIGHUP ends the wait with the
+    /// same outcome as the deadline.
     pub(crate) fn wait(
         &mut self,
         until: Option<Instant>,

@@ -209,9 +209,9 @@ impl LazyKeyValueSnapshot {
     }
 
     /// Returns the keys and prefixes to watch for changes: those that were read. If access rules
-    /// apply, it adds a [`probe`] key for each prefix, as far as [`SELECTIONS_MAX`] allows. If the
-    /// user loses the permission for part of a prefix, the prefix's watch continues silently, but
-    /// the watch of that extra key ends.
+    /// may hide keys from the user, it adds a [`probe`] key for each prefix, within
+    /// [`SELECTIONS_MAX`]. If the user loses the permission for part of a prefix, the prefix's
+    /// watch continues silently, but the watch of that extra key ends.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -224,9 +224,9 @@ impl LazyKeyValueSnapshot {
         self.is_limited
     }
 
-    /// Whether the watches of [`Self::to_watch`] would detect every loss of a read permission. That
-    /// takes an extra watch of a [`probe`] key for each prefix, and all watches must fit within
-    /// [`SELECTIONS_MAX`].
+    /// Whether the watches of [`Self::to_watch`] would detect every loss of a read permission. If
+    /// access rules may hide keys from the user, that takes an extra watch of a [`probe`] key for
+    /// each prefix, and all watches must fit within [`SELECTIONS_MAX`].
     pub(crate) fn can_watch_permissions(&self) -> bool {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -368,7 +368,7 @@ impl LazyKeyValueSnapshot {
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
                 // The prefix has keys in several consistency modes, so each page is read at its own
-                // revision. Record it if the reply has a Raft term.
+                // revision. Record that revision if the reply has a Raft term.
                 None => header.term.is_some(),
             };
             revisions.extend(header.revision.filter(|_| counts));

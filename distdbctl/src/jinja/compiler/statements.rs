@@ -26,9 +26,9 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
-    /// The instructions that `break` or `continue` must run to close the scopes that are open
-    /// inside the innermost loop, from the last to the first. A `Return` entry marks the `else`
-    /// branch of a recursive loop, where both statements are refused.
+    /// The instructions that `break` or `continue` must run, in reverse order, to close the scopes
+    /// that are open inside the innermost loop. A `Return` entry marks the `else` branch of a
+    /// recursive loop, where `break` and `continue` are refused.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
@@ -465,7 +465,7 @@ fn reads_position(body: &[Instruction<'_>]) -> bool {
 }
 
 /// Returns the part of a loop's condition `a and b and ...` that can be evaluated before the loop
-/// runs: the leading terms that read nothing that the loop's `body` sets.
+/// runs: the leading terms that read no field, such as `ns.found`, that the loop's `body` assigns.
 fn unchanging_part<'a, 'b>(
     mut condition: &'b Expr<'a>,
     body: &[Instruction<'a>],

@@ -46,8 +46,8 @@ pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
     Ok(result.as_str().map(|text| Value::from_safe_string(text.to_owned())).unwrap_or(result))
 }
 
-/// Fails if `origin` is marked as safe for HTML, and one of `added` has characters such as `<`.
-/// Jinja2 would silently escape those when it combines the values.
+/// Fails if `origin` is marked as safe for HTML, and `added` has unmarked text with characters such
+/// as `<`. Jinja2 would silently escape those when it combines the values.
 pub(crate) fn check_added(origin: &Value, added: &[Value]) -> Result<(), Error> {
     if origin.is_safe() && added.iter().any(needs_escaping) {
         return Err(invalid(

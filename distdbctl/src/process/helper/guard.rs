@@ -100,8 +100,8 @@ impl GuardProcessReport {
     }
 }
 
-/// The main function of the guard process. It starts the user's command `words`, and stops it and
-/// its descendants if the lease is not renewed in time.
+/// The main function of the guard process. It starts the user's command `words`, and supervises it
+/// and its descendants until they have ended or are allowed to keep running.
 pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExitCode {
     if BootClockInstant::now() >= settings.run.deadlines.kill_at {
         // The lease's deadline has already passed, because the parent `distdbctl` was paused. Don't
@@ -146,9 +146,9 @@ impl GuardProcess {
         }
         if settings.run.setup.shares_group {
             // Move this guard process to a new session, not just a new process group. The kernel
-            // ignores Ctrl-Z for an orphaned process group, which no shell can resume. But the
-            // command's group never counts as orphaned while its parent, this guard, is in another
-            // group of the same session.
+            // ignores Ctrl-Z for an orphaned process group, because no shell could resume it. With
+            // its parent in another group of the same session, the command's group would never
+            // count as orphaned, and Ctrl-Z could suspend it for good.
             setsid()?;
         }
         report(&reports, &GuardProcessReport::Started(run.command_pid().as_raw()));
