@@ -70,8 +70,9 @@ fn read_value() -> Result<Vec<u8>, CliError> {
 /// most one value from stdin.
 static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
 
-/// Whether [`value`] has read an empty stdin that is no terminal. That usually means that a command
-/// has failed: one before the pipe, one that wrote the file, or one in an unquoted `$(...)`.
+/// Whether [`value`] read its value from a pipe or file on stdin, and found it empty. That usually
+/// means that the command which should have produced the value has failed: one before the pipe, one
+/// that wrote the file, or one in an unquoted `$(...)`.
 pub(crate) fn has_read_empty_stdin() -> bool {
     HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
 }

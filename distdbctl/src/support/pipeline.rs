@@ -35,12 +35,12 @@ use crate::term::output::CliOutputStreams;
 
 pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSource};
 
-/// The most requests in flight. This is enough to keep the node busy, and far enough below its
-/// limit (1,024) that it keeps reading.
+/// The maximum number of pipelined requests in flight. This is enough to keep the node busy. It is
+/// well below 1,024, the limit at which the node stops reading requests.
 pub(crate) const WINDOW: usize = 256;
 
-/// After stdout was closed, how long to wait for the next input line, to learn whether it is a
-/// write.
+/// How long a pipeline waits for its next input line after stdout was closed. If that line is a
+/// write, the error must say that it may have been applied.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// The input of a pipeline: a file or stdin.
@@ -72,7 +72,8 @@ pub(crate) fn unreadable(error: &io::Error) -> CliError {
     CliError::new(LocalErrorCode::Input, format!("can't read the input: {error}"))
 }
 
-/// Sends the requests of `source`. `take` gets the outcomes in input order.
+/// Sends the requests of `source` over one connection, pipelined. Calls `take` with the outcome of
+/// each input line, in input order.
 pub(crate) fn run<S: PipelineRequestSource>(
     globals: &GlobalFlags,
     source: S,
@@ -131,8 +132,9 @@ fn take_all<T>(
     Ok(())
 }
 
-/// Adds to the error of a failed connection or closed stdout how many lines have no result, and
-/// whether one of them is a write with an unknown outcome.
+/// Extends the `error` that ended a pipeline, such as a lost connection or a closed stdout. The new
+/// message says how many input lines got no result, and whether one is a write that may have been
+/// applied.
 fn with_unanswered_lines<T>(
     error: CliError,
     may_change: bool,
@@ -144,7 +146,8 @@ fn with_unanswered_lines<T>(
         lines += 1;
         is_unknown |= next.may_change();
     }
-    // A node that shuts down cleanly has answered every request that it has executed.
+    // If the node shut down cleanly, the unanswered writes were not applied: it answers every
+    // request that it has executed before it exits.
     is_unknown &= error.code != CliErrorCode::Node(ErrorCode::ShuttingDown);
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
@@ -155,14 +158,14 @@ fn with_unanswered_lines<T>(
 /// The receiving half of a pipeline, which reads the node's replies in input order.
 struct PipelineReplyReceiver {
     client: CliNodeClient,
-    /// Notifies the sender of each answer.
+    /// Notifies the pipeline's sending thread each time a reply has been read.
     answered: mpsc::Sender<()>,
     session: Option<Arc<PipelinedSession>>,
 }
 
 impl PipelineReplyReceiver {
-    /// Returns the next line from the sender, or `None` at the end. Flushes the output before
-    /// blocking.
+    /// Returns the next input line that the sending thread has queued, or `None` at the end of the
+    /// input. Saves the session and flushes the output before it blocks.
     fn next<T>(
         &self,
         pending: &Receiver<InFlightPipelineLine<T>>,
@@ -179,7 +182,7 @@ impl PipelineReplyReceiver {
     }
 }
 
-/// Saves the session, then flushes the output.
+/// Saves the `--session` file, if there is one, and then flushes stdout.
 fn save_and_flush(
     session: Option<&PipelinedSession>,
     output: &mut CliOutputStreams,

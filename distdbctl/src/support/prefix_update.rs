@@ -34,8 +34,8 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The most keys that a transaction can guard with one condition each, beside the condition on
-/// their prefix.
+/// The maximum number of keys whose existence a transaction can check with one condition each. One
+/// further condition is reserved for the prefix as a whole.
 const INDIVIDUALLY_GUARDED_MAX: usize = STEPS_MAX - 1;
 
 /// The bytes that the client adds to a request line: the timeout, and the id that makes a retry
@@ -55,15 +55,14 @@ impl ValueWithLease {
     }
 }
 
-/// The keys in raft mode with a prefix, at one moment.
+/// A snapshot of the keys under a prefix, for `apply` and `revert`. It has only keys in raft mode.
 pub(crate) struct PrefixSnapshot {
     prefix: String,
     modes: ModeTable,
     at: Moment,
     /// Whether `add_binary` has added the binary keys to the snapshot.
     has_binary: bool,
-    /// The revision of the latest write to any key in the snapshot. All later writes have a higher
-    /// one.
+    /// The highest `mod_revision` in the snapshot. A key with a higher one was written after it.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, ValueWithLease>,
 }
@@ -88,12 +87,13 @@ impl PrefixSnapshot {
         Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
     }
 
-    /// Whether there were binary keys with the prefix, which `read` omits from the snapshot.
+    /// Whether the snapshot is incomplete because the prefix had binary keys, which `read` skips.
     pub(crate) fn omits_any(&self, client: &mut CliNodeClient) -> Result<bool, CliError> {
         binary_keys::has_any(client, &self.prefix, Some(self.at))
     }
 
-    /// Adds the binary keys with the prefix, which `read` omits, to the snapshot.
+    /// Reads the binary keys under the prefix, and adds them to the snapshot. `read` skips such
+    /// keys.
     pub(crate) fn add_binary(&mut self, client: &mut CliNodeClient) -> Result<(), CliError> {
         self.has_binary = true;
         binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
@@ -132,8 +132,8 @@ impl PrefixSnapshot {
         let request = self.request(&changes, wanted).map_err(|error| error.applied(Applied::No))?;
         let is_large = changes.len() > STEPS_MAX;
         let explain = |error| if is_large { error } else { self.explain(error) };
-        // Check the cluster version here: an older daemon would only say that a large transaction
-        // is too large, not that an upgrade helps.
+        // Check the cluster version before sending. An older daemon would reject a large
+        // transaction as too large, without saying that an upgrade would help.
         if (is_dry_run || is_large)
             && let Some(raft) = client.call::<Status>(&Request::Status)?.raft
         {
@@ -160,8 +160,8 @@ impl PrefixSnapshot {
         Ok(CliExitCode::DONE)
     }
 
-    /// If `error` says that the cluster is too old, explains that the number of keys requires
-    /// version 3.
+    /// Rewords a "cluster too old" `error` if the cause is the snapshot's size: checking so many
+    /// keys for concurrent changes needs cluster version 3.
     fn explain(&self, error: CliError) -> CliError {
         let is_old =
             matches!(error.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
@@ -203,10 +203,12 @@ impl PrefixSnapshot {
         }
     }
 
-    /// Makes `transaction` conditional on the snapshot being current. One condition on the
-    /// revisions detects any put. Without a put, a deletion changes the number of keys. Counting
-    /// needs cluster version 3, so if there are only a few keys, each gets its own condition
-    /// instead.
+    /// Adds conditions to `transaction`, so that it fails if a key under the prefix has changed
+    /// since this snapshot.
+    ///
+    /// One condition on the keys' revisions detects puts. Deletions are detected by checking that
+    /// each key still exists. If there are too many keys for that, the number of keys is compared
+    /// instead, which needs cluster version 3.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
         let all = if self.has_binary { all.with_binary() } else { all };
@@ -236,7 +238,8 @@ impl PrefixSnapshot {
     }
 }
 
-/// Returns the current revision of raft mode, even if keys with `prefix` are in other modes.
+/// Returns the current revision of the Raft store. This works even if some keys under `prefix` are
+/// not in raft mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;

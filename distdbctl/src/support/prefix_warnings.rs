@@ -15,8 +15,8 @@ use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::CliErrorCode;
 use crate::term::output::CliOutputStreams;
 
-/// The time limit for a lookup at a local node, so that a hung node doesn't double a command's
-/// timeout.
+/// The time limit for the extra reads that look for an ambiguous prefix at a local node. It is
+/// short, so that a hung node doesn't make the command wait for its timeout twice.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Warns if a prefix such as `app` has matched keys both inside and outside `app/`.
@@ -37,8 +37,9 @@ pub(crate) fn if_ambiguous<'a>(
     }
 }
 
-/// Like [`if_ambiguous`], for a command that has not read the keys. It fetches three samples: the
-/// first key with the prefix, the first from `PREFIX/` on, and the first after that folder.
+/// Warns if a prefix such as `app` matches keys both inside and outside `app/`. Unlike
+/// [`if_ambiguous`], it queries the node, for three keys: the first with the prefix, the first from
+/// `app/` on, and the first after all of `app/`.
 pub(crate) fn if_ambiguous_at_node(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -57,7 +58,7 @@ pub(crate) fn if_ambiguous_at_node(
         let list = Call::new(Request::List(Range { prefix: prefix.to_owned(), ..range }));
         decode::result::<List>(&client.call_once(&list, deadline).ok()?).ok()
     };
-    // `0` is the character after `/`.
+    // `0` follows `/` in ASCII, so `PREFIX0` sorts just after all keys under `PREFIX/`.
     let pages = ["", "/", "0"].into_iter().map_while(first_from);
     let keys = Vec::from_iter(pages.flat_map(|page| page.items).map(|item| item.key));
     if_ambiguous(prefix, &keys, output);

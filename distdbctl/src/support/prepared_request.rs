@@ -43,7 +43,7 @@ impl PreparedRequest {
         Self::trying(request, move |reply| Ok(to_output(reply)))
     }
 
-    /// Like `new`, but `to_output` may reject the reply.
+    /// Prepares `request`; `to_output` turns its parsed reply into output, or into an error.
     pub(crate) fn trying<R: DeserializeOwned, A: PrintableAnswer + 'static>(
         request: Request,
         to_output: impl Fn(R) -> Result<A, CliError> + Send + 'static,
@@ -54,7 +54,7 @@ impl PreparedRequest {
         )
     }
 
-    /// Like `trying`, but `view` gets the unparsed reply line.
+    /// Prepares `request`; `view` turns its unparsed reply line into output, or into an error.
     pub(crate) fn viewing(request: Request, view: ReplyDecoder) -> Self {
         Self {
             request,

@@ -74,7 +74,8 @@ words! {
     }
 }
 
-/// Prepares a put that keeps the key's current value or lease, which requires a transaction.
+/// Prepares a put that leaves the key's value or lease unchanged. A plain put can't do that, so it
+/// is sent as a transaction.
 pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> PreparedRequest {
     let keys::Put { key, value, conditions, lease, previous, .. } = put;
     let mut assign = Assign::new(key.clone());
@@ -94,9 +95,11 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     PreparedRequest::trying(Request::Transact(transaction), keeping_put_output)
 }
 
-/// Sends a put whose lease may be the key's current one. Only a lease's owner may name it, but
-/// anybody may keep it. So if the put is denied, it is repeated with "keep the lease", which is
-/// tried second because it needs cluster version 2.
+/// Sends a put that attaches a lease, which the key may already have.
+///
+/// Only a lease's owner may name it in a put, but anybody may keep a key's current lease. So if the
+/// put is denied, it is retried with `keep_lease`. That is not tried first, because it needs
+/// cluster version 2.
 pub(crate) fn put_with_lease(
     client: &mut CliNodeClient,
     put: keys::Put,
@@ -160,7 +163,8 @@ pub(crate) fn delete_and_list(
             all.append(page);
             Ok(())
         });
-        // The keys are already deleted, so print the pages that did arrive instead of failing.
+        // If fetching the `--previous` values fails, the deletion has still succeeded. So only
+        // warn, and print the pages that did arrive.
         if let Err(error) = fetched {
             output.note(&error.to_string());
         }

@@ -21,19 +21,19 @@ pub(crate) mod view;
 
 use std::time::Duration;
 
-/// The interval for polling the rollout's lock while its holder matters, because a lock can't be
-/// watched.
+/// How often the lock that orders a rollout's restarts is polled, when its holder needs to be
+/// known. Polling is necessary because a lock can't be watched.
 pub(crate) const LOCK_POLL: Duration = Duration::from_secs(5);
 
-/// Within this time after a change, every connected process that needs a restart has queued for the
-/// rollout's lock.
+/// How long the connected `exec --rollout` processes need, at most, to react to a change of their
+/// keys. By then, each that must restart has queued for the rollout's lock.
 pub(crate) const QUEUE_TIME: Duration = Duration::from_secs(3);
 
 /// The key prefix of all rollouts.
 const ROLLOUTS: &str = "rollout/";
 
-/// The prefix of the processes' keys within a rollout. It sorts after `good`, `trying` and
-/// `failed`, so that those can be listed without reading a key for each process.
+/// The prefix, below `rollout/NAME/`, of the keys in which processes report on themselves. It sorts
+/// after the keys `good`, `trying` and `failed`, so a list of those three can stop before it.
 pub(crate) const UNITS: &str = "units/";
 
 /// Returns the key prefix of the rollout `name`: `rollout/NAME/`.
@@ -41,8 +41,10 @@ pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
 }
 
-/// Returns a record's key below `rollout/NAME/`. That is `name`, or `name/PREFIX` for the prefix
-/// `apart`, if another prefix already uses the plain key.
+/// Returns the key, relative to `rollout/NAME/`, of the rollout record `name`, such as `good`.
+///
+/// If a rollout has several prefixes, only one can use the plain key. The others pass their prefix
+/// as `apart`, and get a key such as `good/PREFIX`.
 pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
     apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))
 }

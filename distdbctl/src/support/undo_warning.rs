@@ -14,7 +14,8 @@ use crate::term::output::CliOutputStreams;
 const COMPACTION_TIME_MAX: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A request that deleted several keys in raft mode. Deletions are ordered by their number of keys.
+/// A deletion of several keys in raft mode, which may be too large for `revert` to undo. `Ord`
+/// compares the number of deleted keys first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BulkDeletion {
     deleted: u64,
@@ -22,8 +23,9 @@ pub(crate) struct BulkDeletion {
 }
 
 impl BulkDeletion {
-    /// Extracts the deletion from the reply to a delete or a transaction. Returns `None` for at
-    /// most one key, and outside raft mode, where there is no history.
+    /// Reads the number of deleted keys and the revision from the reply to a delete or a
+    /// transaction. Returns `None` if fewer than two keys were deleted, or if they are not in raft
+    /// mode, the only mode with a history.
     pub(crate) fn of(reply: &[u8]) -> Option<Self> {
         memchr::memmem::find(reply, b"\"deleted\":")?;
         let result: Value = decode::result(reply).ok()?;
@@ -46,7 +48,8 @@ fn deleted_in(result: &Value) -> u64 {
     }
 }
 
-/// Warns if the history can't hold `deletion`. Prints nothing if the node's status can't be read.
+/// Warns if `deletion` is too large for the node's history, so that `revert` can't undo it. Prints
+/// nothing if the node's status can't be read.
 pub(crate) fn if_beyond_history(
     client: &mut CliNodeClient,
     deletion: Option<BulkDeletion>,
@@ -71,8 +74,9 @@ fn is_beyond_history(client: &mut CliNodeClient, deleted: u64, revision: u64) ->
         if raft.floor >= revision || limits.is_some_and(|limits| deleted >= limits.events) {
             return Some(true);
         }
-        // The size of the deleted values is unknown. So poll until the history is within its limit,
-        // or the deletion has been compacted.
+        // We don't know the size of the deleted values, so we can't predict whether the node will
+        // compact the deletion away. Poll until it has, or until its history is within the byte
+        // limit.
         if status.revision >= revision
             && limits.is_none_or(|limits| raft.history_bytes <= limits.bytes)
         {

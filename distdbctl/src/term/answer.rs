@@ -50,8 +50,8 @@ impl<T: Serialize> JsonSerializable for T {
     }
 }
 
-/// The text form of a result, before it is laid out. A batch prints all of it on one line,
-/// including the parts that other output omits.
+/// A command's result as text, before it is laid out for a terminal or a pipe. The command `batch`
+/// prints each result on one line, including parts that are otherwise hidden.
 #[derive(Debug, Clone)]
 pub(crate) enum TextOutput {
     /// Text that `distdbctl` has composed, printed without wrapping.
@@ -62,10 +62,11 @@ pub(crate) enum TextOutput {
     Extra(String),
     /// A stored value, as raw bytes.
     Value(Vec<u8>),
-    /// The result of a write that returns the key's previous value: the write's usual text, which
-    /// only a batch prints, and that value, if there was one.
+    /// The result of a write with `--previous`. The string is the write's normal output, which only
+    /// `batch` prints. The bytes are the key's previous value, if it had one.
     Previous(String, Option<Vec<u8>>),
-    /// The elements of a set, printed one per line; and its whole value, for `--output raw`.
+    /// The value of a key that holds a set. The first field has its elements, printed one per line.
+    /// The second has the whole value, which `--output raw` prints.
     Set(Vec<Vec<u8>>, Vec<u8>),
     /// Lines of cells without a header. Characters that would end a cell or a line are escaped.
     Cells(Vec<Vec<Vec<u8>>>),

@@ -37,7 +37,8 @@ pub(crate) struct AtomicFile {
     pub(crate) unfinished: Option<PathBuf>,
     file: File,
     unsynced_bytes: usize,
-    /// The hidden directory that holds the temporary file, if [`Self::end_name_in`] needed one.
+    /// The hidden directory into which [`Self::end_name_in`] moves the temporary file if it is a
+    /// systemd unit.
     folder: Option<TempDir>,
 }
 
@@ -46,7 +47,7 @@ impl AtomicFile {
         Self::begin_as("", path)
     }
 
-    /// Like [`Self::begin`], with a `prefix` for the temporary name.
+    /// Starts an atomic write of `path`, through a temporary file whose name begins with `prefix`.
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
         let mut path = path.to_owned();
         let mut unfinished = None;
@@ -107,11 +108,11 @@ impl AtomicFile {
         set.map_err(|error| failed("mode can't be set", error))
     }
 
-    /// Renames the temporary file to a hidden name that ends in `name`, for checkers that detect
-    /// the format from the file name. Returns the new path.
+    /// Renames the temporary file to a hidden name that ends in `name`, and returns the new path.
+    /// The check command of `render` validates this file, and may detect the format from its name.
     ///
-    /// The file stays in its directory, so that relative includes work. A systemd unit needs its
-    /// exact name, so it is moved into a hidden subdirectory instead.
+    /// The file stays in its directory, so that relative includes work. The exception is a systemd
+    /// unit: it needs its exact name, so it is moved into a hidden subdirectory.
     pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, CliError> {
         let old = self.unfinished.as_mut();
         let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
@@ -163,11 +164,13 @@ impl Drop for AtomicFile {
     }
 }
 
-/// Creates a hidden subdirectory with symbolic links to the other systemd units in `directory` and
-/// to their drop-ins, so that a checker finds them beside the new unit.
+/// Creates a hidden subdirectory of `directory`, in which the new systemd unit `name` can be
+/// validated. It has symbolic links to the other units and their drop-ins, so that the validating
+/// command finds them too.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
-    // Ignore an unreadable directory: the checker could not list it either.
+    // If the directory is unreadable, create no links: the command that validates the unit could
+    // not have listed it either.
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let other = entry?.file_name();
         let is_type = |part: &str| UNIT_EXTENSIONS.split(' ').any(|extension| extension == part);
@@ -209,8 +212,9 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Builds the error for a temporary file that can't be created beside `path`. It names the
-/// directory, because `path` itself may be writable, like a mount point in a read-only root.
+/// Builds the error for a temporary file that can't be created beside `path`. The message names the
+/// directory, because `path` itself may well be writable, such as a file mounted into a read-only
+/// container.
 fn uncreatable(path: &Path, error: &io::Error) -> CliError {
     if !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) {
         return unwritable(path, error);

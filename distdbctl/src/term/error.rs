@@ -51,7 +51,8 @@ impl fmt::Display for CliErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(code) => f.write_str(code.as_str()),
-            // Reuse the names that serde generates; text output rarely needs them.
+            // Print the variant's serde name, the same as in JSON, instead of keeping a second list
+            // of names for text output.
             Self::Own(code) => code.serialize(f),
         }
     }
@@ -68,7 +69,8 @@ pub(crate) enum LocalErrorCode {
     /// Other nodes exist, but the named one has no directory.
     #[serde(rename = "no_daemon")]
     UnknownNode,
-    /// The daemon can't be determined or reached, and waiting would not help.
+    /// It is unclear which daemon to use, or it can't be reached for a reason that waiting won't
+    /// fix.
     #[serde(rename = "no_daemon")]
     Ambiguous,
     /// The connection ended before the answer came.
@@ -237,8 +239,8 @@ impl From<Error> for CliError {
     }
 }
 
-/// A local error code without a counterpart in the library becomes `Configuration`, which is never
-/// retried.
+/// Converts an error of `distdbctl` into one of the client library. A local error code that the
+/// library lacks becomes `ErrorKind::Configuration`, so that the request is not retried.
 impl From<CliError> for Error {
     fn from(error: CliError) -> Self {
         let CliError {

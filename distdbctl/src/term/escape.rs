@@ -8,7 +8,8 @@
 
 use std::borrow::Cow;
 
-/// Appends `bytes` to `line`, escaped for use as one cell.
+/// Appends `bytes` to `line` as one cell of tab-separated output. Tabs, line breaks, backslashes
+/// and invalid UTF-8 are escaped.
 pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         for byte in chunk.valid().bytes() {

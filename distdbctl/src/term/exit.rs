@@ -51,8 +51,8 @@ exits! {
 impl CliExitCode {
     /// Returns the exit code for an error that a node reports.
     ///
-    /// The codes 69 and 75 promise that a write was not applied. So if the write may have been
-    /// applied, they are replaced by 74, "outcome unknown".
+    /// The exit codes 69 ("unavailable") and 75 ("try later") promise that a write was not applied.
+    /// If it may have been applied, the code is 74 ("outcome unknown") instead.
     pub(crate) fn of(code: ErrorCode, applied: Option<Applied>) -> Self {
         let may_be_applied = match applied {
             None | Some(Applied::No) => false,

@@ -18,7 +18,7 @@ pub(crate) struct FreshnessFlags {
     /// The consistency of the read
     #[arg(long, value_enum, value_name = "HOW")]
     read: Option<ReadLevel>,
-    /// What users of other stores try first.
+    /// A hidden alias of `--read stale`, which users of other stores tend to try first.
     #[arg(long, hide = true, conflicts_with = "read")]
     stale: bool,
 }
@@ -41,7 +41,7 @@ words! {
     }
 }
 
-/// The flags of all commands, before or after the command.
+/// The flags that every command accepts, either before or after the command's name.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct GlobalFlags {
     /// The daemon's control socket

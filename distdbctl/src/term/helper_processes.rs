@@ -10,10 +10,11 @@ use nix::unistd::Pid;
 
 static HELPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// Spawns `command`, and records it as a helper.
+/// Spawns `command`, and records its pid as one of `distdbctl`'s own helper processes, such as ssh.
+/// `exec --restart` must tell these from the orphans of the user's command.
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
-    // Hold the lock during the spawn, so that no other thread sees the process before it is
-    // recorded.
+    // Keep the list of helpers locked during the spawn. Otherwise another thread could find the new
+    // process before it is listed, and take it for an orphan of the user's command.
     let mut helpers = existing();
     let child = command.spawn()?;
     helpers.push(pid_of(&child));
@@ -25,8 +26,8 @@ pub(crate) fn pids() -> Vec<Pid> {
     existing().clone()
 }
 
-/// Kills a helper process unless it has exited. One that has exited may have been reaped with the
-/// command's orphans, and its pid may then belong to another process.
+/// Kills a helper process unless it has exited. An exited helper may already have been reaped by
+/// the code that reaps orphans, so its pid may now belong to another process.
 pub(crate) fn kill_if_running(helper: &mut Child) {
     if matches!(helper.try_wait(), Ok(None)) {
         let _ = helper.kill();

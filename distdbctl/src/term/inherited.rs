@@ -9,10 +9,12 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
 use std::{env, fs};
 
-/// The first argument of the helper process that [`command_without_kept`] starts.
+/// The hidden subcommand that closes the inherited descriptors, and then executes a program. See
+/// [`command_without_kept`].
 pub(crate) const CLOSING_HELPER: &str = "__close";
 
-/// The descriptors that are still open for the user's command. `None` before [`keep_for_command`].
+/// The descriptors that `distdbctl` has inherited, and keeps open to pass them on to the user's
+/// command. `None` until [`keep_for_command`] is called.
 static KEPT: Mutex<Option<Vec<RawFd>>> = Mutex::new(None);
 
 /// Records the currently open descriptors as inherited. Call it before opening any others.
@@ -34,13 +36,14 @@ pub(crate) fn close_all() {
     close_kept();
 }
 
-/// Builds a command that runs `program` without the descriptors that are kept for the user's
-/// command. Safe Rust can't close descriptors between fork and exec, so a helper process closes
-/// them and then executes `program`.
+/// Builds a command that runs `program` without the inherited descriptors, which are meant only for
+/// the user's command. Safe Rust can't close descriptors between fork and exec. So the command runs
+/// `distdbctl __close`, which closes them and then executes `program`.
 pub(crate) fn command_without_kept(program: &str) -> Command {
     let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     let is_installed = env::split_paths(&path).any(|directory| directory.join(program).is_file());
-    // Skip the helper for a missing program, so that the caller's spawn fails with the usual error.
+    // If the program is missing, spawn it directly instead of through `distdbctl __close`, so that
+    // the caller gets the usual "not found" error.
     if kept().is_none() || !is_installed {
         return Command::new(program);
     }
@@ -58,7 +61,8 @@ pub(crate) fn open_descriptors() -> Vec<RawFd> {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let mut numbers: Vec<RawFd> = numbers.filter(|number| *number > 2).collect();
-    // Drop the descriptor that was used to read the directory, which is closed by now.
+    // The list includes the descriptor that read `/proc/self/fd` itself. That one is closed by now,
+    // so keep only the descriptors that still exist.
     numbers.retain(|number| fs::symlink_metadata(format!("/proc/self/fd/{number}")).is_ok());
     numbers
 }

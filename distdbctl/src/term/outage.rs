@@ -15,9 +15,11 @@ pub(crate) struct OutageReporter {
 }
 
 impl OutageReporter {
-    /// Reports a transient error at the start of an outage, and once more after the timeout. If the
-    /// user gave `--timeout` explicitly, it returns the error then instead. `then` completes the
-    /// message "waiting ...".
+    /// Handles a transient `error` of a long-running command. The first error of an outage is
+    /// printed, followed by "waiting" and the text `then`.
+    ///
+    /// Once the outage outlasts the timeout, a second message is printed. If the user gave
+    /// `--timeout` explicitly, the error is returned instead.
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,

@@ -39,8 +39,8 @@ pub(crate) struct StderrMessageStyle {
 }
 
 impl CliOutputStreams {
-    /// Creates the output of a helper process or thread, with the settings of the command that
-    /// started it.
+    /// Creates the output streams for a helper process or thread. `style` passes on the `--output`
+    /// and `--quiet` settings of the command that started it.
     pub(crate) fn with_style(style: StderrMessageStyle) -> Self {
         let StderrMessageStyle { format, is_quiet } = style;
         Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
@@ -61,8 +61,8 @@ impl CliOutputStreams {
         }
     }
 
-    /// Escapes control characters in cells from now on, even in a pipe, because a shell drops NUL
-    /// bytes.
+    /// From now on, escapes control characters in tabular output even if stdout is a pipe. Binary
+    /// keys need this: they may contain NUL bytes, which a shell would drop.
     pub(crate) fn escape_controls(&mut self) {
         self.escapes_controls = true;
     }

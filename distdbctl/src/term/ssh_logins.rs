@@ -16,14 +16,15 @@ pub(crate) struct SshLogins(Mutex<SshLoginsState>);
 pub(crate) struct SshLoginsState {
     /// The `ssh` processes of closed connections that have not been reaped yet.
     pub(crate) ended: Vec<Child>,
-    /// An unfinished login and its start time. It is kept for the next attempt to connect, because
-    /// locks and watches use attempts that are shorter than a login.
+    /// An ssh login that has not finished yet, and its start time. The next connection attempt
+    /// continues it, because locks and watches use connection timeouts that are shorter than a
+    /// login.
     pub(crate) pending: Option<(Connection, Child, Instant)>,
-    /// Whether `ssh` has connected before. A later failure is then an outage, not a configuration
-    /// error.
+    /// Whether this command has connected over `ssh` before. If so, a failure to connect is treated
+    /// as an outage, not as a configuration error.
     pub(crate) has_worked: bool,
-    /// How many connections have hung. After a hang, new logins get a time limit, and other
-    /// connections count as hung until they receive data.
+    /// How many of the command's ssh connections have hung. After a hang, each new login gets a
+    /// time limit, and the other connections are presumed hung until they receive data.
     pub(crate) hangs: u32,
 }
 
@@ -32,7 +33,8 @@ impl SshLogins {
         self.0.lock().expect("no holder panics")
     }
 
-    /// Kills the unfinished login, if there is one, because it would keep stderr open.
+    /// Kills the `ssh` process that is still logging in, if any. It would otherwise keep our stderr
+    /// open after we exit.
     pub(crate) fn give_up(&self) {
         if let Some((_, mut ssh, _)) = self.lock().pending.take() {
             helper_processes::kill_if_running(&mut ssh);

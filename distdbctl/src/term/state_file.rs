@@ -29,13 +29,15 @@ const VERSION: u32 = 1;
 /// The pause between attempts to lock; longer than the lock is usually held.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
-/// The path of a state file, such as a session or a cursor, and its names in error messages.
+/// A small file that keeps state between commands, such as a session or a watch's cursor: its path,
+/// and what error messages call it.
 #[derive(Debug, Clone)]
 pub(crate) struct StateFile {
     pub(crate) path: PathBuf,
-    /// The kind of file, as in the message "can't read session file".
+    /// The word for this kind of file in error messages: `session` gives "can't read session file".
     pub(crate) name: &'static str,
-    /// Completes the message "is not a usable ...".
+    /// What the file should be, such as `session file`, for the error "... is not a usable session
+    /// file".
     pub(crate) purpose: &'static str,
 }
 
@@ -118,9 +120,10 @@ impl StateFile {
     ) -> io::Result<File> {
         let path = fs::canonicalize(&self.path)?;
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        // Only a watch's cursor file is synced. It has one writer, so a fixed temporary name is
-        // safe, and leaves at most one stale file. A session file may be in /tmp, where another
-        // user could take a predictable name.
+        // Choose the temporary file's name. A watch's cursor file, the only kind with `is_synced`,
+        // has a single writer. It gets a fixed name, so that crashes leave at most one stale file.
+        // A session file gets a random name: it may be in /tmp, where another user could take a
+        // predictable one.
         let suffix =
             if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
         name.push(format!(".{suffix}"));

@@ -69,9 +69,11 @@ pub(super) struct TableLayout {
 }
 
 impl Table<'_> {
-    /// Lays out the table for a terminal of `width`. A table that is too wide omits the
-    /// [`MINOR_COLUMNS`] that don't fit. But if such a table has a single row, or with
-    /// `needs_all_columns`, each of its rows becomes a block with one line per column instead.
+    /// Lays out the table for a terminal of `width`.
+    ///
+    /// If the table is too wide, the [`MINOR_COLUMNS`] that don't fit are normally omitted. But if
+    /// it has only one row, or `needs_all_columns` is set, each row is printed vertically instead,
+    /// with one line per column.
     pub(super) fn layout(&self, width: Option<u16>, needs_all_columns: bool) -> TableLayout {
         let all: Vec<_> = (0..self.header.len()).collect();
         let Some(width) = width.filter(|width| !self.fits(&all, *width)) else {

@@ -32,8 +32,9 @@ use crate::tools::bench::report::BenchReport;
 use crate::tools::bench::stats::BenchStats;
 use crate::tools::bench::workload::BenchWorkload;
 
-/// The minimum number of clients that store the keys before the run, and delete them afterwards.
-/// With `--clients 1`, these unmeasured phases would otherwise take long.
+/// The minimum number of clients that write the keys before a benchmark, and delete them
+/// afterwards. These phases are not measured, and would be slow with as few clients as `--clients
+/// 1`.
 const SETUP_CLIENTS_MIN: usize = 64;
 
 pub(crate) fn bench(

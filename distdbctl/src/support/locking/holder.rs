@@ -11,16 +11,16 @@ use common::ops::request::{Call, Request};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 
-/// The time limit for looking up the holder. It is short, because the result only improves a
-/// message, and no lease is renewed meanwhile.
+/// The time limit for looking up who holds a lock. It is short, because the result only improves a
+/// message, and this process can't renew its lease while it waits.
 const LOOKUP_MAX: Duration = Duration::from_millis(500);
 
-/// How much of the holder's value is shown. This fits the default, HOST:PID; a `--value` may be
-/// much longer.
+/// How many characters of a lock holder's value a message shows. The default value, HOST:PID, fits,
+/// but one set with `--value` may be much longer.
 const VALUE_CHARS_MAX: usize = 100;
 
-/// Describes the holder of the lock `name`. Returns `None` if the lock is free, the lease `ours`
-/// holds it, or the node does not answer in time.
+/// Returns a message that says who holds the lock `name`. Returns `None` if the lock is free, is
+/// held by our own lease (`ours`), or the node does not answer in time.
 pub(super) fn describe(mut client: CliNodeClient, name: &Key, ours: LeaseId) -> Option<String> {
     let call = Call::new(Request::Leader(Leader::new(name.clone())));
     let line = client.call_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;
@@ -29,7 +29,7 @@ pub(super) fn describe(mut client: CliNodeClient, name: &Key, ours: LeaseId) -> 
     let value = answer::value(&holder.value, &holder.value_b64).ok()?.unwrap_or_default();
     let who =
         if value.is_empty() { "another client".into() } else { String::from_utf8_lossy(&value) };
-    // Another client chose the value, so control characters must not reach the terminal.
+    // The lock's holder chose this text, so remove control characters before printing it.
     let who = who.replace(char::is_control, " ");
     let others = match holder.holders {
         0 | 1 => String::new(),

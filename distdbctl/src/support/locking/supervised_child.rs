@@ -25,18 +25,20 @@ const NOT_RENEWED: &str = "the lease could not be renewed in time; the command w
 /// A command that may run only while a lease lasts.
 pub(crate) struct SupervisedChild {
     command: GuardedCommand,
-    /// Why the lease has ended, once the cluster has reported its end.
+    /// The cluster's error message, once it has reported that the command's lease has ended.
     lease_end_reason: Option<String>,
 }
 
 /// How a command under a lease has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChildOutcome {
-    /// The command has ended with this exit code, while the lock was still safe.
+    /// The command ended with this exit code while its lease was still valid.
     Ended(CliExitCode),
-    /// The command was stopped because the lock was no longer safe, for this reason.
+    /// The command was stopped because its lease ended or was not renewed in time. The string is
+    /// the reason.
     Lost(String),
-    /// The guard process was killed, and the command with it.
+    /// The guard, a helper process that stops the command when its lease runs out, was killed. The
+    /// command was killed with it.
     Unguarded,
 }
 
@@ -82,7 +84,8 @@ impl SupervisedChild {
     ) -> Result<ChildOutcome, CliError> {
         let alarm = BootClockTimer::new()?;
         loop {
-            // Check the deadline first, because this process may have been paused for a long time.
+            // Before renewing the lease, kill the command if its deadline has passed: this process
+            // may have been paused for a long time.
             self.command.kill_if_overdue();
             if self.lease_end_reason.is_none() {
                 self.renew(held_lease);
@@ -107,7 +110,8 @@ impl SupervisedChild {
             Ok(true) => self.command.set_deadlines(held_lease.deadlines()),
             Ok(false) => {}
             Err(error) => {
-                // Another client may already hold the lock, so the command gets no time to stop.
+                // The lease has ended, so another client may already hold the lock. Kill the
+                // command at once, without a grace period.
                 let now = BootClockInstant::now();
                 self.command.set_deadlines(KillDeadlines { term_at: now, kill_at: now });
                 self.lease_end_reason = Some(error.message);
@@ -127,8 +131,8 @@ impl SupervisedChild {
     }
 }
 
-/// Creates an in-memory file with `content`. Unlike a pipe, it gives the command its complete input
-/// even if this process dies.
+/// Creates an in-memory file with `content`, to be a child command's stdin. Unlike with a pipe, the
+/// command can still read all of its input if this process dies.
 fn file_in_memory(content: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("item", MFdFlags::MFD_CLOEXEC)?);
     file.write_all_at(content, 0)?;

@@ -12,16 +12,17 @@ use serde::de::DeserializeOwned;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The errors with which a cluster whose upgrade is not finalized, or an older daemon, refuses an
-/// unlogged lease.
+/// The errors that mean that the cluster is too old for unlogged leases, whose renewals bypass the
+/// Raft log. Either its upgrade is not finalized, or the daemon is an older release.
 const TOO_NEW: [CliErrorCode; 2] =
     [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
 
-/// How long to use logged requests after an unlogged one was refused. The unlogged form is then
-/// tried again, since the cluster may have been upgraded.
+/// How long to wait before trying an unlogged lease (one whose renewals bypass the Raft log) again,
+/// after the cluster has refused it. The cluster may have been upgraded by then.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A client for the requests about one lease and its keys, which prefers their unlogged forms.
+/// A client for the requests about one lease and its keys. If the cluster supports it, the lease is
+/// "unlogged": its renewals are not written to the Raft log.
 pub(crate) struct UnloggedLeaseClient {
     client: CliNodeClient,
     ttl: Duration,
@@ -37,14 +38,14 @@ impl UnloggedLeaseClient {
         &self.client
     }
 
-    /// Returns the timeout of a request: at most a third of the TTL, which leaves time to try
-    /// another node.
+    /// Returns the timeout for a request about the lease. It is at most a third of the TTL, which
+    /// leaves time to try another node before the lease expires.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.client.timeout().min(self.ttl / 3)
     }
 
-    /// Sends `request` in its unlogged form if it has one and the cluster accepts that, and else as
-    /// it is.
+    /// Sends `request`, preferably as its variant for unlogged leases, whose renewals bypass the
+    /// Raft log. Sends it unchanged if there is no such variant, or the cluster is too old for it.
     pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         if let Some(unlogged) =
             request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)

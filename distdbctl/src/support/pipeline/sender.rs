@@ -17,7 +17,7 @@ use crate::term::error::CliError;
 
 /// A line of input, on its way from the sender to the receiver.
 pub(super) enum InFlightPipelineLine<T> {
-    /// The request was sent, and will be answered.
+    /// The line's request was sent to the node, so a reply is expected.
     Sent {
         id: u64,
         known: T,
@@ -34,14 +34,15 @@ impl<T> InFlightPipelineLine<T> {
     }
 }
 
-/// The error that stops the sender early: the receiver has exited, or the connection has failed.
+/// The error that stops a pipeline's sending thread early: the thread that reads the replies has
+/// exited, or the connection has failed.
 struct PipelineReceiverGone;
 
 /// The sending half of a pipeline, which runs on its own thread.
 pub(super) struct PipelineRequestSender<T> {
     writer: PipelinedRequestWriter,
     queue: SyncSender<InFlightPipelineLine<T>>,
-    /// Gets one message for each reply that the receiver has read.
+    /// Gets one message for each reply that the pipeline's receiving thread has read.
     answered: Receiver<()>,
     /// The number of sent requests whose replies the receiver has not yet reported.
     unanswered: usize,
@@ -104,7 +105,8 @@ impl<T> PipelineRequestSender<T> {
         self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }
 
-    /// Waits for all earlier replies, if `outgoing` must see the effects of the earlier requests.
+    /// Waits until all earlier requests are answered, if the request `outgoing` must see their
+    /// effects.
     fn keep_order(&mut self, outgoing: &Asked) -> Result<(), PipelineReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
         if self.order.add(outgoing) {
@@ -132,8 +134,8 @@ impl<T> PipelineRequestSender<T> {
         }
     }
 
-    /// Passes a line to the receiver. If the queue is full, the buffered requests are flushed
-    /// before blocking, because only their replies can drain it.
+    /// Queues an input line for the thread that reads the replies, and blocks if the queue is full.
+    /// Buffered requests are sent before blocking, because the queue drains only as replies arrive.
     fn queue(&mut self, pending: InFlightPipelineLine<T>) -> Result<(), PipelineReceiverGone> {
         match self.queue.try_send(pending) {
             Ok(()) => Ok(()),

@@ -9,11 +9,12 @@ pub(crate) trait PipelineRequestSource: Send + 'static {
     /// The caller's data about a request, which is handed back with its reply.
     type Known: Send + 'static;
 
-    /// Whether `next` can return without blocking on the input. If not, the buffered requests are
-    /// sent first.
+    /// Whether `next` can return without waiting for input. If not, the pipeline sends its buffered
+    /// requests before it calls `next`.
     fn is_ready(&self) -> bool;
 
-    /// Reads the next piece of the input. If that yields a request, it is sent with `id`.
+    /// Reads the next piece of input, such as a line. `id` is the request id to use if it is a
+    /// request.
     fn next(&mut self, id: u64) -> PipelineReadOutcome<Self::Known>;
 }
 

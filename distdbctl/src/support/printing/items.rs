@@ -5,7 +5,7 @@ use common::ops::reply;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
-/// Formats the reply to a write. Its text, the revision, is not printed by default.
+/// Builds the output for a successful write. As text, this is the revision, hidden by default.
 pub(crate) fn written(reply: reply::Written) -> CommandOutput<reply::Written> {
     CommandOutput::new(TextOutput::Extra(reply.revision.to_string()), reply)
 }

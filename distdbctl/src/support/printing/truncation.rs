@@ -7,7 +7,8 @@ use common::ops::transaction::StepDone;
 
 use crate::term::client::decode;
 
-/// Returns a warning if a raw reply, which is printed unchanged, has a truncated list.
+/// Returns a warning if the reply `line` has only part of a list of keys. For commands that print
+/// the node's reply unchanged.
 pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
     if txn::general(&request).is_some() {
         return in_results(&txn::result(&request, line).ok()?.results);
@@ -20,7 +21,8 @@ pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
         .then(|| format!("the answer to {name} is cut; ask for its next page to get the rest"))
 }
 
-/// Returns a warning if a list in a batch has further pages, since a batch fetches only the first.
+/// Returns a warning if the reply `line` is only the first page of a list. The command `batch` does
+/// not fetch further pages.
 pub(crate) fn in_batch(request: Request, line: &[u8]) -> Option<String> {
     let warning = "the list is cut: a batch prints only the first page; run the command alone";
     has_next_page(request, line).then(|| warning.to_owned())

@@ -18,27 +18,30 @@ use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The page size for listing rollouts. If a page ends among a rollout's process keys, the rest of
-/// those are skipped.
+/// The page size for listing the keys under `rollout/`. If a page ends within a rollout's
+/// per-process keys (`units/`), the listing skips ahead to the next rollout.
 const PAGE_KEYS: u64 = 100;
 
-/// The records of one rollout. A prefix that has separate records in a rollout gets its own entry.
+/// The `good`, `trying` and `failed` records of one rollout. A prefix with keys of its own, such as
+/// `good/PREFIX`, is listed as a separate rollout.
 #[derive(Default)]
 pub(crate) struct ListedRollout {
     pub(crate) name: String,
-    /// The prefix that is rolled out; `None` if all processes run version 0.5.0, which does not
-    /// record it.
+    /// The prefix of the keys that are rolled out. `None` if all of the rollout's processes run
+    /// distdb 0.5.0, which does not store the prefix.
     prefix: Option<String>,
     records: RolloutRecords,
 }
 
-/// Returns the halted rollouts, each with its `failed` record.
+/// Returns the rollouts that have stopped because the current keys failed. Each comes with its
+/// `failed` record, which says where and why.
 pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutRecord)> {
     let deadline = Deadline::after(LOOKUP_MAX);
     let mut halted = Vec::new();
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
-        // A `failed` record may be outdated, because only a running `exec` would delete it.
+        // Ignore the failure if the keys have changed since. Only a running `exec --rollout`
+        // deletes an outdated `failed` record, and there may be none.
         let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
         if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));
@@ -47,7 +50,8 @@ pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutR
     halted
 }
 
-/// Warns about each halted rollout whose prefix covers one of `keys`. Call it before changing them.
+/// Warns if one of `keys` belongs to a rollout that has stopped after a failure. Call it before
+/// changing the keys.
 pub(crate) fn warn_of_change(client: &mut CliNodeClient, keys: &[&str], output: &CliOutputStreams) {
     for (rollout, failed) in halted(client) {
         let Some(prefix) = &rollout.prefix else { continue };
@@ -63,7 +67,8 @@ pub(crate) fn warn_of_change(client: &mut CliNodeClient, keys: &[&str], output: 
     }
 }
 
-/// Warns about each rollout whose last good state was lost by a compaction up to revision `floor`.
+/// Warns about each rollout whose last working configuration can no longer be read, because
+/// `compact` has discarded the history before the revision `floor`.
 pub(crate) fn warn_of_lost_states(
     client: &mut CliNodeClient,
     floor: u64,
@@ -89,8 +94,8 @@ pub(crate) fn warn_of_lost_states(
 }
 
 impl ListedRollout {
-    /// Whether the record is known to come from an earlier cluster, because the prefix had a
-    /// different number of keys at the record's revision.
+    /// Whether a rollout's `record` is known to come from an earlier cluster, as after an `import`.
+    /// It does if its stored key count differs from this cluster's count at the same revision.
     fn is_foreign(
         &self,
         record: &RolloutRecord,
@@ -100,13 +105,13 @@ impl ListedRollout {
         let Some(prefix) = record.prefix.as_ref().or(self.prefix.as_ref()) else { return false };
         let at = Some(Moment::Revision(record.revision));
         let range = Range { prefix: prefix.clone(), at, count_only: true, ..Range::new() };
-        // A count of 0 proves nothing: a user without the read permission always gets it.
+        // Ignore a count of 0: a user without permission to read the prefix always gets 0.
         list(client, range, deadline)
             .is_some_and(|page| page.count > 0 && page.count != record.keys as u64)
     }
 
-    /// Whether the keys of the prefix changed between the record's revision and `at` (default:
-    /// now). Returns `None` if that can't be read.
+    /// Whether the rolled-out keys changed between `record.revision` and `at` (default: now).
+    /// Returns `None` if the keys can't be read.
     fn has_changed_since(
         &self,
         record: &RolloutRecord,
@@ -126,7 +131,8 @@ impl ListedRollout {
             let Some(next) = page.next else { break };
             range.start = Some(next.as_str().to_owned());
         }
-        // An empty list proves nothing: a user without the read permission always gets one.
+        // If no keys were listed, don't conclude that they were deleted: a user without permission
+        // to read the prefix always gets an empty list.
         (keys > 0 || record.keys == 0).then_some(keys != record.keys)
     }
 }
@@ -146,7 +152,8 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
             let apart = if RolloutRecords::NAMES.contains(&part) { apart } else { "" };
             let rollout = rollouts.entry((name.to_owned(), apart.to_owned())).or_default();
             name.clone_into(&mut rollout.name);
-            // Keep the first prefix found. That prefers the one in `failed`, whose key sorts first.
+            // If the records name different prefixes, keep the first. Keys are listed in sorted
+            // order, so the `failed` record has priority.
             rollout.prefix = rollout.prefix.take().or(record.prefix.clone());
             match part {
                 "good" => rollout.records.good = Some(record),

@@ -18,24 +18,29 @@ use crate::support::rollout::state_cache::{COMPACTED, NamedState, StateCache};
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::term::error::CliError;
 
-/// The maximum number of attempts to read a view. A replacement of the cluster forces a retry.
+/// The maximum number of attempts to read a rollout's status. The read is repeated if the cluster
+/// turns out to have been replaced, for example by a restore.
 const LOOKS_MAX: usize = 3;
 
-/// How many past versions of the key `good` are searched for the previous state. Many can name the
-/// same state, because `good` is rewritten whenever the keys are rewritten with the same values.
+/// How many past versions of a rollout's `good` key are searched for the previous working
+/// configuration. Many versions can refer to one configuration, because `good` is also updated when
+/// keys are rewritten with unchanged values.
 const GOOD_VERSIONS_MAX: usize = 100;
 
-/// Enough for a binary search among all revisions.
+/// The step limit of the binary search for the revision at which a prefix last changed. It is
+/// enough for any 64-bit revision.
 const SEARCH_STEPS_MAX: usize = 70;
 
 #[derive(Debug, Default)]
 pub(crate) struct RolloutObserver {
     cluster_id: Option<ClusterId>,
-    /// How many times the observer has found the cluster replaced.
+    /// How many times this observer has noticed that the cluster was replaced, as by a restore.
     epoch: u32,
-    /// The highest revision at which the keys were read.
+    /// The highest revision at which the rolled-out keys were read. If a later read has a lower
+    /// one, the cluster was replaced.
     latest_revision: u64,
-    /// The record of the state that was current in the previous view.
+    /// The revision and key count of the prefix's last change, as found by the previous read. It
+    /// shortens the next search for the last change.
     last_change: Option<RolloutRecord>,
     states: StateCache,
 }
@@ -45,8 +50,9 @@ impl RolloutObserver {
         Self { cluster_id, ..Self::default() }
     }
 
-    /// Reads a partial view, which also works with stale reads. It omits the lock, and does not
-    /// search for the revision of the last change.
+    /// Reads the part of a rollout's status that a process needs to start its command. Stale reads
+    /// suffice for this. Unlike `look`, it neither reads the rollout's lock nor searches for the
+    /// revision of the keys' last change.
     pub(crate) fn look_for_start(
         &mut self,
         source: &mut impl RolloutSource,
@@ -80,7 +86,8 @@ impl RolloutObserver {
         })
     }
 
-    /// Reads a complete view of the rollout, and ensures that all of it comes from one cluster.
+    /// Reads a rollout's full status: its records, its current keys and its lock. Starts over if
+    /// the cluster was replaced, so that the result never mixes data from two clusters.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
@@ -103,8 +110,8 @@ impl RolloutObserver {
         Err(Failure::new(ErrorCode::Behind, message).into())
     }
 
-    /// Whether the cluster was replaced since the last view. If so, nothing may be written on the
-    /// basis of that view.
+    /// Whether the cluster's id has changed since the rollout was last read, as after a restore. If
+    /// so, the caller must not base a write on what it has read.
     pub(crate) fn is_cluster_replaced(
         &self,
         source: &mut impl RolloutSource,
@@ -112,14 +119,15 @@ impl RolloutObserver {
         Ok(source.read_cluster_id()? != self.cluster_id)
     }
 
-    /// Clears the cache, so that the next view reads the keys again. Call it after a lost
-    /// connection: a node that was started from an old copy of its data keeps its cluster id, but
-    /// reuses revisions.
+    /// Clears the cached keys, so that they are read again. Call it after a lost connection: the
+    /// node may have restarted from an old copy of its data. It then reuses revisions for other
+    /// changes, and its unchanged cluster id does not reveal that.
     pub(crate) fn forget_states(&mut self) {
         self.states = StateCache::default();
     }
 
-    /// Returns the state that `good` named before the one in `view`, if the history still shows it.
+    /// Returns the configuration that the rollout had marked as working before `view.good`. Returns
+    /// `None` if it can't be found in the history.
     pub(crate) fn read_previous_good(
         &mut self,
         source: &mut impl RolloutSource,
@@ -142,8 +150,8 @@ impl RolloutObserver {
         Ok(None)
     }
 
-    /// Returns the state that a record names; `None` if it is compacted, or the record comes from
-    /// an earlier cluster.
+    /// Returns the keys and values at the revision that a rollout's `record` refers to. Returns
+    /// `None` if they were compacted away, or the record comes from an earlier cluster.
     pub(super) fn state_of(
         &mut self,
         source: &mut impl RolloutSource,
@@ -169,10 +177,11 @@ impl RolloutObserver {
     }
 }
 
-/// Finds the revision of the change that produced `state`, as `apply` or `delete` printed it.
+/// Finds the revision at which the keys in `state` were last written or deleted. This is the
+/// revision that `apply` or `delete` showed to the user.
 ///
-/// Only deletions can have followed the state's last write, and they reduce the number of keys. So
-/// a binary search over the key count finds the last one.
+/// The last write is known from the keys' `mod_revision`. Any later change is a deletion, which
+/// lowers the number of keys. So a binary search over the key count finds the last deletion.
 fn last_change<'a>(
     source: &mut impl RolloutSource,
     state: &PrefixState,
@@ -196,9 +205,9 @@ fn last_change<'a>(
         match source.count_keys(at) {
             Ok(count) if count == state.values.len() => after = at,
             Ok(_) => before = at,
-            // Continue at the revision where the history resumes. Don't probe just below it: a node
-            // also answers there for revisions that a restore has skipped, and those must not get
-            // into a record.
+            // The revision `at` is compacted, so continue at the next readable one, `error.floor`.
+            // Don't try `error.floor - 1`: a node answers for it even if a restore has skipped that
+            // revision, and a rollout must never store a skipped revision.
             Err(error) if error.code == COMPACTED => {
                 at = error.floor.map_or(after, u64::from);
                 if at >= after {

@@ -19,12 +19,12 @@ use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::CliError;
 
-/// The polling interval once only the lock or the processes' reports keep a rollout from being
-/// complete.
+/// How often a nearly complete rollout is polled: one that only waits for its lock to become free,
+/// or for processes to report their restart.
 pub(crate) const FINAL_POLL: Duration = Duration::from_millis(250);
 
-/// Warn about processes that are behind if no new turn has begun for this long. An ordinary turn is
-/// shorter, so an ordinary rollout prints no warning.
+/// If no process of a rollout has begun a restart for this long, warn about those that still run
+/// old keys. A normal restart takes less time, so a normal rollout prints no warning.
 const STALL_TIME: Duration = Duration::from_secs(15);
 
 /// How far a rollout has come. The variants are ordered from the least advanced.
@@ -34,8 +34,8 @@ pub(crate) enum RolloutProgress {
     Halted,
     Running,
     Complete,
-    /// Progress can't be determined: all processes run version 0.5.0, which does not record its
-    /// prefix.
+    /// The progress is unknown, because all of the rollout's processes run distdb 0.5.0, which does
+    /// not store which prefix is rolled out.
     Unknown,
 }
 
@@ -51,18 +51,19 @@ pub(crate) struct ListedProcess {
 pub(crate) struct ProgressLook {
     pub(crate) progress: RolloutProgress,
     pub(crate) view: RolloutView,
-    /// The record that explains why the current state is halted. It may not be stored yet if the
-    /// process died during its turn.
+    /// The failure that has stopped the rollout of the current keys, if any. If a process died
+    /// during its restart, this is set even before a `failed` record is stored in the cluster.
     pub(crate) halt: Option<RolloutRecord>,
-    /// The processes as they were last listed.
+    /// The rollout's processes, as of the last time that their reports were read.
     pub(crate) processes: Vec<ListedProcess>,
-    /// Warnings about processes that are sick or behind. Successive results repeat them.
+    /// Warnings about processes that fail their health check or still run old keys. The same
+    /// warning can appear again in later polls.
     pub(crate) warnings: Vec<String>,
-    /// Whether only sick processes are behind, so that the rollout will count as complete within
-    /// [`QUEUE_TIME`] unless a turn begins.
+    /// Whether all processes that still run old keys are unhealthy. Unless a restart begins within
+    /// [`QUEUE_TIME`], they are ignored, and the rollout counts as complete.
     pub(crate) is_excusing: bool,
-    /// How long to wait before reading again even if no key changes, because a lock can't be
-    /// watched.
+    /// How long to wait before polling the rollout again, even if no key changes. Progress also
+    /// depends on the rollout's lock, which can't be watched.
     pub(crate) pause: Duration,
 }
 
@@ -72,11 +73,13 @@ pub(crate) struct ProgressTracker {
     observer: RolloutObserver,
     processes: Vec<ListedProcess>,
     listed_at: Option<Time>,
-    /// The current revision and the `trying` record at the last read. `turn_since` is when they
-    /// last changed.
+    /// Identifies the restart in progress at the last poll, by the keys' revision and the `trying`
+    /// record. `turn_since` is when this last changed, which reveals a stalled rollout.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// Since when every read has found the lock free, and no process behind except sick ones.
+    /// Since when the rollout's lock has been free and only unhealthy processes, if any, have run
+    /// old keys. After `QUEUE_TIME` of this, the rollout counts as complete without those
+    /// processes.
     excusable_since: Option<Time>,
 }
 
@@ -85,16 +88,16 @@ impl ProgressTracker {
         Self { observer, ..Self::default() }
     }
 
-    /// Reads the rollout's progress. `is_last` means that the caller won't read again, so the
-    /// warnings list all processes that are behind.
+    /// Reads the rollout's progress. Set `is_last` on the final poll, to get a warning about every
+    /// process that still runs old keys.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
         now: Time,
         is_last: bool,
     ) -> Result<ProgressLook, CliError> {
-        // Take the timer out, so that it restarts if a read fails: the lock may have been held
-        // meanwhile.
+        // This timer measures how long the rollout's lock has been free. Take it out of `self`, so
+        // that a failed read resets it: the lock may have been held while we could not see it.
         let mut excusable_since = self.excusable_since.take();
         let is_list_due = is_last
             || excusable_since.is_some()
@@ -148,11 +151,11 @@ impl ProgressTracker {
         })
     }
 
-    /// Reads a view of the rollout, and the processes' reports if they are due or decide the
-    /// result. They are skipped otherwise, because there may be many.
+    /// Reads the rollout's status. The processes' reports can be many, so they are read only if
+    /// `is_list_due`, or if no restart is pending and they decide whether the rollout is complete.
     ///
-    /// The reports are read before the view. A process reports the new state from the start of its
-    /// turn, so only a lock that is free afterwards shows that the turn has ended.
+    /// The reports are read before the lock. A process reports the new keys as soon as its restart
+    /// begins, so the restart is known to have ended only if the lock is free afterwards.
     fn read(
         &mut self,
         source: &mut impl RolloutSource,
@@ -199,12 +202,13 @@ impl ProgressTracker {
 
 struct ViewWithReports {
     view: RolloutView,
-    /// `None` if the processes were not listed.
+    /// What each process of the rollout reports about itself; `None` if this was not read.
     reports: Option<Vec<Written<ProcessReport>>>,
 }
 
-/// Whether no process is restarting, or waiting to restart, with the current state. `good` alone
-/// does not show this: after a revert, it names the current state from the start.
+/// Whether the current keys are recorded as working (`good`), and no process is restarting or
+/// waiting to restart. `good` alone is not enough: after a `revert` to the last working keys, it
+/// matches before any process has restarted.
 fn are_turns_over(view: &RolloutView) -> bool {
     view.is_good(&view.current)
         && view.lock.is_idle()
@@ -220,8 +224,9 @@ fn read_halt(
     }
     let orphan = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current));
     let Some(orphan) = orphan else { return Ok(None) };
-    // Read the record again: the turn may have ended normally between the reads of the records and
-    // of the lock.
+    // A `trying` record without a lock holder suggests that a process died during its restart. But
+    // the restart may also have ended between our reads of the record and the lock, so read it
+    // again.
     let is_still_there = source.read_records()?.records.trying.as_ref() == Some(orphan);
     Ok(is_still_there.then(|| orphan.clone().into_orphaned()))
 }
@@ -239,8 +244,9 @@ fn process_warnings(processes: &[ListedProcess], names_lagging: bool) -> Vec<Str
     warnings
 }
 
-/// Warns about processes that have disappeared from the list while they were behind. A process that
-/// loses contact disappears, but its command keeps running with the old settings.
+/// Warns about processes that ran old keys and have since vanished from the rollout's process list.
+/// Such a process may only have lost contact with the cluster, and still run its command with the
+/// old keys.
 fn departure_warnings(earlier: &[ListedProcess], sorted_now: &[ListedProcess]) -> Vec<String> {
     let has_left = |gone: &&ListedProcess| {
         let name = &gone.report.runs.process;

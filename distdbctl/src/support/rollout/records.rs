@@ -15,18 +15,19 @@ use crate::term::error::CliError;
 use crate::term::quoting::quoted;
 use crate::term::{answer, escape};
 
-/// A placeholder for a revision of a cluster that has been replaced. No real revision has this
-/// value.
+/// Stands in for a revision that has lost its meaning because the cluster was replaced, as by a
+/// restore. No real revision has this value.
 pub(crate) const FORGOTTEN_REVISION: u64 = 0;
 
-/// The keys of a prefix at one revision. Two states are the same if their variables are.
+/// One version of the configuration that a rollout distributes: the keys under a prefix at one
+/// revision. Two versions count as the same if they yield the same environment variables.
 #[derive(Debug, Clone)]
 pub(crate) struct PrefixState {
     pub(crate) prefix: String,
-    /// The revision that identifies the state: that of its last change if known, otherwise the one
-    /// at which it was read.
+    /// The revision at which these keys last changed, if known; otherwise the revision at which
+    /// they were read.
     pub(crate) revision: u64,
-    /// The highest `mod_revision` of the keys. A deletion may have happened later.
+    /// The highest `mod_revision` among the keys. The prefix may have changed later, by a deletion.
     pub(crate) written_at: u64,
     pub(crate) values: BTreeMap<Key, Vec<u8>>,
     pub(crate) variables: Result<BTreeMap<String, OsString>, CliError>,
@@ -37,7 +38,8 @@ impl PrefixState {
         self.variables == other.variables
     }
 
-    /// Drops the revision, because the cluster that issued it has been replaced.
+    /// Marks `revision` as unknown. Call it when the cluster has been replaced, because a revision
+    /// has no meaning in another cluster.
     pub(crate) fn forget_revision(&mut self) {
         self.revision = FORGOTTEN_REVISION;
     }
@@ -55,8 +57,8 @@ impl PrefixState {
         }
     }
 
-    /// Whether the keys are the same as at the record's revision. This needs no history: if no key
-    /// was written since, only a deletion is possible, and that changes the number of keys.
+    /// Whether these keys are unchanged since `record.revision`. This needs no history: a write
+    /// would show in `written_at`, and a deletion in the number of keys.
     pub(crate) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
         !record.has_other_prefix_than(&self.prefix)
             && self.written_at <= record.revision
@@ -64,25 +66,27 @@ impl PrefixState {
     }
 }
 
-/// A stored reference to a state of the prefix, by revision and number of keys. It deliberately has
-/// no hash of the values, which would let a reader test guesses of secrets.
+/// A rollout's stored reference to one version of its keys, by revision and number of keys. It
+/// deliberately has no hash of the values, because a reader could use a hash to test guesses of
+/// secret values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolloutRecord {
     pub(crate) revision: u64,
-    /// The number of keys with the prefix at `revision`.
+    /// The number of keys that the rolled-out prefix had at `revision`.
     pub(crate) keys: usize,
-    /// The prefix that is rolled out; `None` in records written by version 0.5.0.
+    /// The prefix of the keys that are rolled out; `None` if distdb 0.5.0 wrote this record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prefix: Option<String>,
-    /// The fencing token of the rollout's lock, if the record belongs to a turn.
+    /// The fencing token of the rollout's lock, if the writer held that lock to restart its
+    /// command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) turn: Option<u64>,
     #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     pub(crate) process: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
-    /// Whether the record was read from a key specific to its prefix, such as `good/PREFIX`,
-    /// because another prefix uses the plain key.
+    /// Whether this record is stored under a key such as `good/PREFIX` instead of plain `good`.
+    /// That happens when another prefix in the same rollout already uses the plain key.
     #[serde(skip)]
     pub(crate) is_set_apart: bool,
 }
@@ -92,13 +96,14 @@ impl RolloutRecord {
         self.prefix.as_ref().is_some_and(|own| own != prefix)
     }
 
-    /// Whether this cluster can have written the record at `mod_revision`. A record always names a
-    /// revision that existed when it was written, so one that doesn't comes from another cluster.
+    /// Whether this record can have been written in this cluster, given the `mod_revision` of its
+    /// key. A record never refers to a future revision, so one that seems to was copied from
+    /// another cluster.
     pub(crate) fn can_be_written_at(&self, mod_revision: u64) -> bool {
         self.revision != FORGOTTEN_REVISION && self.revision <= mod_revision
     }
 
-    /// Returns the name of the process that wrote the record, made safe for a one-line message.
+    /// Returns the name of the process that wrote this rollout record, without control characters.
     pub(crate) fn process_name(&self) -> String {
         one_line(self.process.as_deref())
     }
@@ -110,19 +115,21 @@ impl RolloutRecord {
         }
     }
 
-    /// Converts a `trying` record whose writer has lost the lock into a `failed` record.
+    /// Turns the record of a restart in progress (`trying`) into a `failed` record. Used when the
+    /// restarting process has lost the rollout's lock without storing a result.
     pub(crate) fn into_orphaned(self) -> Self {
         Self { why: Some("the process died or lost contact during its turn".to_owned()), ..self }
     }
 
-    /// Describes a `failed` record in one line: the revision, the process and the reason.
+    /// Describes a rollout's failure in one line: which revision failed, on which process, and why.
     pub(crate) fn describe_failure(&self) -> String {
         let process = self.process_name();
         let why = one_line(self.why.as_deref());
         format!("revision {} failed on {process} ({why})", self.revision)
     }
 
-    /// Like [`Self::describe_failure`], with the rollout's `name` and advice on how to resume it.
+    /// Returns the message that this failure has stopped the rollout `name`, with advice on how to
+    /// resume it.
     pub(crate) fn describe_halt(&self, name: &str) -> String {
         let failure = self.describe_failure();
         let apart = self.prefix.as_deref().filter(|_| self.is_set_apart);
@@ -135,7 +142,8 @@ impl RolloutRecord {
     }
 }
 
-/// Replaces line breaks and other control characters, which a hand-written record may contain.
+/// Replaces line breaks and other control characters with spaces; `None` becomes `?`. The text
+/// comes from a rollout's key, which a user may have edited by hand.
 fn one_line(text: Option<&str>) -> String {
     text.unwrap_or("?").replace(escape::is_unsafe, " ")
 }
@@ -147,7 +155,9 @@ pub(crate) struct Written<T> {
     pub(crate) mod_revision: u64,
 }
 
-/// A rollout's three records. They are written only by one compare-and-swap over all three keys.
+/// The three keys that track a rollout. Each refers to a version of the configuration: `good` is
+/// known to work, `trying` is being tested by a restart, and `failed` has stopped the rollout.
+/// Every write is one compare-and-swap over all three keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RolloutRecords {
     pub(crate) good: Option<RolloutRecord>,
@@ -158,43 +168,47 @@ pub(crate) struct RolloutRecords {
 impl RolloutRecords {
     pub(crate) const NAMES: [&str; 3] = ["good", "trying", "failed"];
 
-    /// Returns the records in the order of [`Self::NAMES`].
+    /// Returns `good`, `trying` and `failed`, in the order of [`Self::NAMES`].
     pub(crate) fn each(&self) -> [Option<&RolloutRecord>; 3] {
         [&self.good, &self.trying, &self.failed].map(Option::as_ref)
     }
 }
 
-/// A rollout's records as they were read, with what is needed to compare-and-swap them.
+/// A rollout's `good`, `trying` and `failed` records as read from the cluster, with the metadata
+/// that is needed to replace them by compare-and-swap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredRecords {
     pub(crate) records: RolloutRecords,
-    /// The `mod_revision` of each key, in the order of [`RolloutRecords::NAMES`]; 0 if it is
-    /// absent.
+    /// The `mod_revision` of the keys `good`, `trying` and `failed`; 0 for a missing key.
     pub(crate) mod_revisions: [u64; 3],
-    /// Whether each record uses a key specific to its prefix, such as `good/PREFIX`.
+    /// For `good`, `trying` and `failed`: whether its key has the form `good/PREFIX`. That form is
+    /// used if another prefix in the same rollout has taken the plain key.
     pub(crate) are_set_apart: [bool; 3],
-    /// Whether each key holds a record from an earlier cluster, which `records` omits. The next
-    /// write deletes such a record, because processes of earlier releases would trust it.
+    /// For `good`, `trying` and `failed`: whether the stored value comes from an earlier cluster.
+    /// Such a value is left out of `records`. The next write deletes it, because processes of older
+    /// releases would trust it.
     pub(crate) are_foreign: [bool; 3],
 }
 
 impl StoredRecords {
-    /// Drops a record from an earlier cluster. `at` is its index in [`RolloutRecords::NAMES`].
+    /// Treats a rollout record as absent, because it comes from an earlier cluster. `at` selects
+    /// `good`, `trying` or `failed`, as an index into [`RolloutRecords::NAMES`].
     pub(super) fn discard_foreign(&mut self, at: usize) {
         let RolloutRecords { good, trying, failed } = &mut self.records;
         *[good, trying, failed][at] = None;
         self.are_foreign[at] = true;
     }
 
-    /// Returns, for each of [`RolloutRecords::NAMES`], whether storing `new` must write or delete
-    /// its key.
+    /// For each of the keys `good`, `trying` and `failed`, returns whether it must be written or
+    /// deleted in order to store `new`.
     pub(crate) fn differences(&self, new: &RolloutRecords) -> [bool; 3] {
         array::from_fn(|at| self.are_foreign[at] || self.records.each()[at] != new.each()[at])
     }
 }
 
-/// How often the command has crashed with one state on one host. The count may include the current
-/// run in advance, in case `exec` is killed with it.
+/// How often the command of `exec --rollout` has crashed on one host with one version of its keys.
+/// The current run may be counted in advance, because a kill that also hits `exec` would leave no
+/// process to count the crash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CrashCount {
     pub(crate) state: RolloutRecord,
@@ -202,7 +216,8 @@ pub(crate) struct CrashCount {
 }
 
 impl CrashCount {
-    /// The number of crashes that makes a crash loop. A single crash may be chance.
+    /// After this many crashes with the same keys, the command is in a crash loop. A single crash
+    /// may be unrelated to the keys.
     pub(crate) const LOOP: u32 = 2;
 
     pub(crate) fn is_loop_of(&self, state: &PrefixState) -> bool {
@@ -210,13 +225,14 @@ impl CrashCount {
     }
 }
 
-/// The value of the key `units/crashes/HOST`: a crash count, and the process that wrote it.
+/// The value of a rollout's key `units/crashes/HOST`: how often the command has crashed on that
+/// host, and which `exec` process wrote the count.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HostCrashes {
     #[serde(flatten)]
     pub(crate) count: CrashCount,
     pub(crate) pid: u32,
-    /// The boot id and the pid namespace in which `pid` is valid.
+    /// The writer's boot id and pid namespace. `pid` identifies the writer only while both match.
     pub(crate) scope: String,
 }
 
@@ -225,8 +241,9 @@ impl HostCrashes {
         Self { count, pid: process::id(), scope: pid_scope() }
     }
 
-    /// Whether the writer ran in this boot and pid namespace, and has exited. Otherwise the count
-    /// may belong to another running unit, or to another machine with the same host name.
+    /// Whether the process that wrote this crash count ran in our boot and pid namespace, and has
+    /// exited. If not, the count may belong to another running service, or to another machine with
+    /// the same host name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
     }
@@ -238,11 +255,12 @@ fn pid_scope() -> String {
     format!("{} {}", boot.trim(), namespace.display())
 }
 
-/// The state and health that an `exec --rollout` process publishes about itself.
+/// What an `exec --rollout` process publishes about itself: the version of the keys that its
+/// command runs with, and its health.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessReport {
-    /// The state that the command runs with, and the process's name. If it is sick, `why` has the
-    /// reason.
+    /// The revision of the keys that the command runs with, and the name of the process. If the
+    /// health check has failed, `runs.why` has the reason.
     #[serde(flatten)]
     pub(crate) runs: RolloutRecord,
     pub(crate) health: ReportedHealth,

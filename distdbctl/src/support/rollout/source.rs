@@ -7,29 +7,31 @@ use crate::support::rollout::records::{
 };
 use crate::term::error::CliError;
 
-/// The source of a rollout's data: a cluster, or the simulation's model of one. A read at a
-/// revision that is compacted, or was lost in a restore, fails with `compacted`.
+/// The reads that are needed to follow a rollout, served by a real cluster or by a simulated one. A
+/// read fails with the error `compacted` if its revision was compacted, or lost in a restore.
 pub(crate) trait RolloutSource {
     /// Reads the cluster's id, which changes when the cluster is rebuilt, restored or recovered.
     fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError>;
 
-    /// Reads `good`, `trying` and `failed` as they are stored, even if they come from an earlier
-    /// cluster.
+    /// Reads the rollout's keys `good`, `trying` and `failed`. It does not filter out values that
+    /// were copied from an earlier cluster.
     fn read_records(&mut self) -> Result<StoredRecords, CliError>;
 
-    /// Reads the `good` record as it was at the revision `at`.
+    /// Reads the rollout's `good` key, which refers to the last working configuration, as it was at
+    /// the revision `at`. With `is_set_apart`, the key is `good/PREFIX`.
     fn read_good_at(
         &mut self,
         is_set_apart: bool,
         at: u64,
     ) -> Result<Option<Written<RolloutRecord>>, CliError>;
 
-    /// Reads the prefix at the revision `at`, or at the latest one. The state's `revision` is that
-    /// of the read, not that of the last change.
+    /// Reads the rolled-out keys at the revision `at`, or else at the latest one. The result's
+    /// `revision` is the one that was read, even if the keys last changed earlier.
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError>;
 
-    /// Returns the cluster's latest revision if no key of the prefix was written or deleted since
-    /// `state` was read. This transfers no values.
+    /// Checks, without transferring values, whether the keys in `state` are still current. Returns
+    /// the cluster's latest revision if so, and `None` if a key under the prefix was written or
+    /// deleted.
     fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError>;
 
     /// Counts the keys that the prefix had at the revision `at`.
@@ -43,7 +45,7 @@ pub(crate) trait RolloutSource {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LockStatus {
-    /// The token of the holder; `None` if the lock is free.
+    /// The fencing token of the lock's holder; `None` if the lock is free.
     pub(crate) token: Option<u64>,
     pub(crate) waiting: u64,
 }

@@ -8,29 +8,31 @@ use crate::support::rollout::records::{PrefixState, RolloutRecord};
 use crate::support::rollout::source::RolloutSource;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The cache's capacity: enough for the three records, the previous `good`, and a process that is
-/// behind.
+/// How many past revisions of the rolled-out keys are cached. That is one each for the records
+/// `good`, `trying` and `failed`, for the previous `good`, and for a process that runs old keys.
 const REVISIONS_MAX: usize = 5;
 
-/// The maximum number of attempts to read the oldest revision, which compaction may keep advancing.
+/// The maximum number of attempts to read a rollout's keys at a past revision. If that revision is
+/// compacted, the read is retried at the oldest one left, which may be compacted in turn.
 const HISTORY_READS_MAX: usize = 4;
 
 pub(super) const COMPACTED: CliErrorCode = CliErrorCode::Node(ErrorCode::Compacted);
 
-/// The result of looking up the state that a record's revision refers to.
+/// The result of reading a rollout's keys at the revision that one of its records refers to.
 pub(super) enum NamedState {
     Found(PrefixState),
-    /// The state was compacted out of the history.
+    /// The keys at that revision can no longer be read, because the history was compacted.
     Lost,
-    /// The record comes from another cluster: here, the prefix had a different number of keys at
-    /// that revision.
+    /// The rollout record was written in another cluster: its key count differs from this cluster's
+    /// count at the same revision.
     Foreign,
 }
 
-/// The current state of a prefix, and some earlier states and key counts by revision.
+/// A cache of a rollout's keys: their current values, and their values and counts at a few past
+/// revisions.
 ///
-/// Invariant: all revisions belong to one cluster. The owner drops the cache when the cluster is
-/// replaced.
+/// Invariant: all cached revisions come from one cluster. The owner must drop the cache when the
+/// cluster is replaced.
 #[derive(Debug, Default)]
 pub(super) struct StateCache {
     current: Option<PrefixState>,
@@ -39,8 +41,8 @@ pub(super) struct StateCache {
 }
 
 impl StateCache {
-    /// Returns the current state, with the cluster's latest revision. It is read again only if it
-    /// has changed.
+    /// Returns the current keys and values, with the cluster's latest revision. The values come
+    /// from the cache unless a key has changed.
     pub(super) fn read_current(
         &mut self,
         source: &mut impl RolloutSource,
@@ -53,8 +55,9 @@ impl StateCache {
         Ok(self.current.insert(source.read_state(None)?).clone())
     }
 
-    /// Looks up the state that a record names. A compacted state can still be found if the keys
-    /// stayed unchanged until the oldest revision in the history.
+    /// Looks up the keys and values at the revision that a rollout's `record` refers to. If that
+    /// revision is compacted, the oldest remaining one is used, provided that the keys did not
+    /// change in between.
     pub(super) fn state_of(
         &mut self,
         source: &mut impl RolloutSource,
@@ -81,7 +84,7 @@ impl StateCache {
         Ok(NamedState::Lost)
     }
 
-    /// Counts the keys at the revision `at`; `None` if that revision is compacted.
+    /// Counts the rolled-out keys at the revision `at`; `None` if that revision is compacted.
     fn count_keys(
         &mut self,
         source: &mut impl RolloutSource,

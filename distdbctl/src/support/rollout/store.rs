@@ -34,15 +34,16 @@ use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 use crate::term::{answer, arguments};
 
-/// The timeout of the permission check. It is short, because a node denies a request at once, even
-/// without a majority.
+/// The timeout of the test requests that check the user's permissions for a rollout. It can be
+/// short, because a node denies a forbidden request at once, even without a majority.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct RolloutStore {
     /// The prefix of the rollout's own keys: `rollout/NAME/`.
     directory: String,
     prefix: String,
-    /// How keys become variable names. With `None`, each key is its own variable name.
+    /// How keys are converted to the names of environment variables. With `None`, the key is the
+    /// name.
     naming: Option<EnvNamingFlags>,
     reader: LazyKeyValueSnapshot,
 }
@@ -64,7 +65,8 @@ impl RolloutStore {
         Ok(Self { directory, prefix, naming, reader })
     }
 
-    /// Switches to linearizable reads. Only the first start of the command may use stale reads.
+    /// Switches to linearizable reads. `exec --rollout` may use stale reads only until it has
+    /// started its command for the first time.
     pub(crate) fn into_linearizable(self) -> Self {
         Self { reader: self.reader.with_freshness(FirstReadFlags::default()), ..self }
     }
@@ -120,8 +122,8 @@ impl RolloutStore {
         naming.variables(&self.prefix, values, output)
     }
 
-    /// Reads the crash count that an earlier process on this host has left, if that process has
-    /// exited.
+    /// Reads how often the command has crashed on this host, as stored by an earlier `exec
+    /// --rollout` process. Returns `None` unless that process is known to have exited.
     pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
         let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
@@ -136,8 +138,8 @@ impl RolloutStore {
         self.key(&format!("{UNITS}crashes/{}", host.display()))
     }
 
-    /// Writes the records that differ from `old`. Returns `false` if another process changed them
-    /// first.
+    /// Replaces the rollout's records `old` with `new` by compare-and-swap, writing only those that
+    /// differ. Returns `false` if another process changed one of them first.
     pub(crate) fn replace(
         &mut self,
         old: &StoredRecords,
@@ -215,7 +217,8 @@ impl RolloutSource for RolloutStore {
 
     fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError> {
         let page = self.reader.find_write_after(&self.prefix, state.written_at)?;
-        // If no key was written, only a deletion is possible, and that changes the number of keys.
+        // The page lists keys written since `state` was read. If it is empty, the only possible
+        // change is a deletion, which would show in the count.
         let is_unchanged = page.items.is_empty() && page.count == Some(state.values.len() as u64);
         Ok(page.revision.filter(|_| is_unchanged))
     }

@@ -5,7 +5,8 @@ use common::identity::ClusterId;
 use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, StoredRecords};
 use crate::support::rollout::source::LockStatus;
 
-/// Whether a `trying` or `failed` record refers to the current state or to an earlier one.
+/// Whether a rollout's `trying` or `failed` record is about the current version of the keys, or
+/// about an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordSubject {
     Current,
@@ -13,7 +14,8 @@ pub(crate) enum RecordSubject {
 }
 
 impl RecordSubject {
-    /// Classifies a record by the state that it names; `named` is `None` if that is compacted.
+    /// Compares the keys that a rollout record refers to (`named`) with the `current` ones. `named`
+    /// is `None` if its revision is compacted, which counts as outdated.
     pub(super) fn of(named: Option<PrefixState>, current: &PrefixState) -> Self {
         if named.is_some_and(|state| state.is_same_as(current)) {
             Self::Current
@@ -23,23 +25,24 @@ impl RecordSubject {
     }
 }
 
-/// What a process has read of a rollout. The records are read before `current`, so no record names
-/// a later state than `current`.
+/// A rollout's status, as one process has read it. The records in `stored` are read before the keys
+/// in `current`, so they never refer to a newer version than `current`.
 #[derive(Debug, Clone)]
 pub(crate) struct RolloutView {
     pub(crate) stored: StoredRecords,
     pub(crate) current: PrefixState,
-    /// The state that the `good` record names; `None` if there is no record, or the state is
-    /// compacted.
+    /// The last version of the keys that is known to work; `None` if none is recorded, or its
+    /// revision is compacted.
     pub(crate) good: Option<PrefixState>,
     pub(crate) trying: Option<RecordSubject>,
     pub(crate) failed: Option<RecordSubject>,
     pub(crate) lock: LockStatus,
-    /// The state that `good` named before its present one. It is read only for a turn whose failure
-    /// may move `good` back.
+    /// The version of the keys that was known to work before `good`. It is read only before a
+    /// restart with the `good` version: if that restart fails, `good` may be reset to this one.
     pub(crate) previous_good: Option<PrefixState>,
     pub(crate) cluster_id: Option<ClusterId>,
-    /// Increases when the cluster is replaced. Revisions from different epochs can't be compared.
+    /// Increases whenever the cluster is replaced, as by a restore. The revisions in two views can
+    /// be compared only if this number is equal.
     pub(crate) epoch: u32,
 }
 
@@ -52,19 +55,21 @@ impl RolloutView {
         self.good.as_ref().is_some_and(|good| good.is_same_as(state))
     }
 
-    /// Whether a process that starts may treat the current state as good, because no good state is
-    /// known and the rollout is not halted.
+    /// Whether a starting process may record the current keys as working. That is allowed if no
+    /// working version is known, and the current keys have not failed.
     pub(crate) fn accepts_any_start(&self) -> bool {
         self.good.is_none() && self.halt().is_none()
     }
 
-    /// Returns the `failed` record if it refers to the current state, and so halts the rollout.
+    /// Returns the failure that has stopped the rollout, if any. That is the `failed` record,
+    /// unless the keys have changed since it was written.
     pub(crate) fn halt(&self) -> Option<&RolloutRecord> {
         self.records().failed.as_ref().filter(|_| self.failed == Some(RecordSubject::Current))
     }
 
-    /// Returns the `trying` record if its writer does not hold the lock. The writer may have died,
-    /// or may have finished its turn while this view was read.
+    /// Returns the record of a restart in progress (`trying`) if its writer no longer holds the
+    /// rollout's lock. Either the writer has died, or it finished its restart while this view was
+    /// read.
     pub(crate) fn orphan(&self) -> Option<&RolloutRecord> {
         let is_locked =
             |trying: &RolloutRecord| trying.turn.is_some() && trying.turn == self.lock.token;

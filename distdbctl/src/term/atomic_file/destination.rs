@@ -18,8 +18,8 @@ pub(crate) enum WriteDestinationKind {
     /// This process's stdout, named by a path such as `/dev/stdout`.
     Stdout,
     Stderr,
-    /// Another open descriptor, such as `/dev/fd/3`. It is not truncated: whoever opened it has
-    /// either done that or wants to append.
+    /// An open descriptor other than stdout and stderr, such as `/dev/fd/3`. Its file is not
+    /// truncated, because whoever opened it has already truncated it or wants to append.
     Descriptor,
     /// A pipe, a device, a socket or a directory.
     Special,
@@ -27,8 +27,8 @@ pub(crate) enum WriteDestinationKind {
 
 impl WriteDestinationKind {
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
-        // Let the kernel follow the path first, so that a link that it refuses, such as another
-        // user's in /tmp, is refused here too.
+        // Let the kernel resolve the path before we follow its symbolic links by hand. We then fail
+        // on any link that the kernel refuses to follow, such as another user's link in /tmp.
         let is_special = match path.metadata() {
             Ok(metadata) => !metadata.is_file(),
             Err(error) if error.kind() == ErrorKind::NotFound => false,

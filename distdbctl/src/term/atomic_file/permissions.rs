@@ -38,7 +38,8 @@ impl FilePermissions {
             && self.owner.gid.is_none_or(|gid| gid == file.gid())
     }
 
-    /// Sets the owner before the mode, because changing the owner clears the setuid bit.
+    /// Applies the owner and mode to `file`. The owner is set first, because changing it clears the
+    /// setuid bit.
     pub(super) fn give(self, file: &File) -> io::Result<()> {
         self.owner.give(file)?;
         self.mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))
@@ -51,9 +52,10 @@ impl FileOwner {
     }
 }
 
-/// Copies the extended attributes of `old` to `new`. Call it before copying the mode: in a file
-/// with an ACL, the group bits are the ACL's mask, and without the ACL they would grant access to
-/// the owning group.
+/// Copies the extended attributes of `old` to `new`, including the ACL.
+///
+/// Call it before copying the mode. In a file with an ACL, the mode's group bits hold the ACL's
+/// mask. On a file without the ACL, the same bits would grant access to the owning group.
 ///
 /// Only a failure to copy an ACL is an error, because other attributes may need privileges.
 pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {

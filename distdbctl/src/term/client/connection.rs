@@ -30,9 +30,10 @@ type InterruptFdFactory = fn() -> io::Result<OwnedFd>;
 #[derive(Debug)]
 pub(crate) struct NodeConnection {
     inner: raw::Connection,
-    /// Creates the interrupt descriptor before each request that may write.
+    /// Called before each request that may write, to catch Ctrl-C. It returns a descriptor that
+    /// ends the wait for the reply when it becomes readable.
     write_interrupter: Option<InterruptFdFactory>,
-    /// The `ssh` process and, below, its liveness probe. Both exist only with `--host`.
+    /// The `ssh` process that carries the connection. It and `probe` exist only with `--host`.
     ssh: Option<SshProcess>,
     probe: Option<SshLivenessProbe>,
 }
@@ -79,15 +80,16 @@ impl NodeConnection {
         self.inner.accept_long_lines();
     }
 
-    /// Makes waits end when the descriptor from `interrupter` becomes readable. A failure to create
-    /// it is ignored: an interruption is then just not reported.
+    /// Makes any wait on this connection end once the descriptor that `interrupter` creates is
+    /// readable, as after Ctrl-C. If creating it fails, interruptions are just not reported.
     pub(crate) fn interrupt_by(&mut self, interrupter: InterruptFdFactory) {
         if let Ok(descriptor) = interrupter() {
             self.inner.interrupt_by(descriptor);
         }
     }
 
-    /// Like [`Self::interrupt_by`], but takes effect with the first request that may write.
+    /// Defers [`Self::interrupt_by`] until the first request that may write. From then on, the
+    /// descriptor that `interrupter` creates can end a wait, as after Ctrl-C.
     pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }
@@ -134,7 +136,8 @@ impl Channel for NodeConnection {
         }
         let is_long = call.request.is_long();
         self.set_probing(is_long);
-        // Give a long request an id, so that the node answers probes while the request is open.
+        // Over ssh, give a long-running request an id. Without one, the node would read nothing
+        // else until it has answered, and so would not answer our liveness probes.
         if is_long && self.ssh.is_some() && call.id.is_none() {
             let call = Call { id: Some(Id::Unsigned(0)), ..call.clone() };
             return self.send(&call.to_line(), deadline);

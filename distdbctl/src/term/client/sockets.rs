@@ -90,8 +90,8 @@ pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
 }
 
-/// For a `--node` that is missing from the system's runtime directory, returns where a daemon
-/// started by this user would create its socket.
+/// Returns an alternative to `socket` if the node named by `--node` is missing from the system's
+/// runtime directory: the path that a daemon of that name would use if this user started it.
 pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option<PathBuf> {
     let node = node_of(globals, socket).filter(|_| socket.starts_with(SYSTEM))?;
     let is_given = globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty());
@@ -150,14 +150,14 @@ pub(crate) fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     if is_root || globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
         return own;
     }
-    // If the system runs no daemon, use the user's directory even if it is missing: their first
-    // daemon may be about to create it.
+    // If there is no system-wide runtime directory, choose the user's own even if it does not exist
+    // yet: the user's first daemon may be about to create it.
     let may_be_own = own.as_ref().is_ok_and(|dir| dir.exists() || !Path::new(SYSTEM).exists());
     if may_be_own || has_private_daemon() { own } else { Ok(SYSTEM.into()) }
 }
 
-/// Whether one of distdbd's default directories exists for this user. If so, requests must not fall
-/// back to the system's daemon while the user's own is down: it may belong to another cluster.
+/// Whether this user seems to run their own daemon, because one of distdbd's default directories
+/// exists. If so, never fall back to the system's daemon, which may belong to another cluster.
 fn has_private_daemon() -> bool {
     let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let in_home = |home: PathBuf| home.join(".local/state/distdb");
@@ -173,8 +173,8 @@ fn has_private_daemon() -> bool {
     directories.iter().flatten().any(|dir| dir.exists())
 }
 
-/// Returns the `given` directory unless it is empty; else the system's for root; else the one below
-/// `of_session` (`XDG_RUNTIME_DIR`).
+/// Chooses the runtime directory. A non-empty `given` has priority. Otherwise, root gets the
+/// system's directory, and other users get one below `of_session`, the value of `XDG_RUNTIME_DIR`.
 fn runtime_dir_of(
     given: Option<OsString>,
     is_root: bool,

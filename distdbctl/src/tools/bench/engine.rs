@@ -26,12 +26,12 @@ const READ_BYTES: usize = 64 * 1024;
 /// How often the progress bar is updated, and requests are checked for timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A client's pause after a failure. It is long enough to leave the CPU to an election, and short
-/// enough to measure the outage precisely.
+/// How long a benchmark client pauses after a failed request. The pause leaves CPU time for the
+/// nodes to elect a leader, yet is short enough to measure the length of the outage precisely.
 const FAILURE_PAUSE: Duration = Duration::from_millis(5);
 
-/// The timeout for reconnecting. It is short because all other clients are blocked meanwhile, and a
-/// live node accepts at once.
+/// The timeout for reconnecting a benchmark client. All clients share one thread, so it must be
+/// short. That is enough, because a live node accepts a connection at once.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The event loop that runs all clients of a benchmark.
@@ -75,7 +75,7 @@ pub(super) struct BenchLimits {
     pub(super) end: Option<Instant>,
     /// How long a client waits for an answer before it moves to the next node.
     pub(super) timeout: Duration,
-    /// Whether a request that gets no answer is recorded as possibly applied.
+    /// The outcome to record for a request that gets no answer: whether it may have been applied.
     pub(super) applied: Applied,
 }
 
@@ -210,8 +210,8 @@ impl BenchEngine {
         run: &mut BenchRun<'_>,
     ) -> Result<(), CliError> {
         let client = &mut self.clients[at];
-        // For a client with no request outstanding, an event can only mean that the node has closed
-        // the connection.
+        // If the client has no request outstanding, this epoll event can only mean that the node
+        // has closed the connection. So drop it.
         client.connection.take_if(|connection| connection.unanswered() == 0);
         let Some(connection) = &mut client.connection else { return Ok(()) };
         if !connection.is_sent() && events.contains(EpollFlags::EPOLLOUT) {

@@ -30,8 +30,8 @@ use crate::tools::bench::flags::BenchArgs;
 /// The size of the read buffer, which usually holds many events.
 const READ_BYTES: usize = 256 * 1024;
 
-/// After the writing has stopped, how long to wait for a further event before giving up on the
-/// rest.
+/// After the watch benchmark has stopped writing, it gives up on the outstanding events if none
+/// arrives for this long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many puts the writer may be ahead of the average watcher. The limit is needed because nodes
@@ -177,8 +177,8 @@ impl<'a> FanoutBench<'a> {
         }
     }
 
-    /// Waits up to `TICK_MS` for epoll events. While a put is only partly sent, this also waits for
-    /// the socket to become writable, because no answer can arrive to end the wait.
+    /// Waits up to `TICK_MS` for epoll events. If a put is only partly sent, it also wakes up when
+    /// the writer's socket becomes writable, because the node can't answer until it has the rest.
     fn wait(&mut self, events: &mut [EpollEvent], is_writing: bool) -> Result<usize, CliError> {
         let is_blocked = is_writing && !self.connections[0].is_sent();
         if std::mem::replace(&mut self.awaits_writable, is_blocked) != is_blocked {
@@ -197,8 +197,8 @@ impl<'a> FanoutBench<'a> {
         self.connections[0].unanswered() == 0 && self.events >= expected
     }
 
-    /// Sends puts until `--clients` of them are outstanding, unless the watchers are too far
-    /// behind.
+    /// Sends puts until the number in flight equals `--clients`. Sends none while the watchers lag
+    /// too far behind the writes.
     fn write(&mut self) -> Result<(), CliError> {
         let clients = u64::from(self.bench.clients);
         let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
@@ -234,7 +234,7 @@ impl<'a> FanoutBench<'a> {
     }
 }
 
-/// Returns how many of the watchers connection number `at` gets, so that they are spread evenly.
+/// Spreads `watchers` evenly over `connections`, and returns how many the connection `at` gets.
 fn share(watchers: u32, connections: u16, at: u16) -> u32 {
     let watchers = u64::from(watchers);
     let connections = u64::from(connections);

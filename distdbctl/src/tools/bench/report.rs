@@ -25,7 +25,7 @@ pub(super) struct BenchReport {
     failed: BTreeMap<String, u64>,
     /// The number of failed writes that may nevertheless have been applied.
     unknown: u64,
-    /// The longest time without a successful request.
+    /// The longest interval of the benchmark in which no request succeeded.
     max_gap_ms: f64,
     per_second: f64,
     p50_us: f64,

@@ -21,7 +21,7 @@ const DIGITS_MIN: usize = 6;
 /// Generates the request lines of one phase of a benchmark.
 #[derive(Debug)]
 pub(super) struct BenchWorkload {
-    /// The template: one serialized request, with its newline.
+    /// One serialized request, with its newline. Every request is a copy of it with another key.
     line: Vec<u8>,
     /// The offset in `line` at which the key's digits begin.
     digits_at: usize,
@@ -35,8 +35,8 @@ pub(super) struct BenchWorkload {
 enum BenchKeyOrder {
     /// Each key once, in ascending order. Holds the number of the next key.
     Each(u32),
-    /// Keys at random, without end. Holds the generator's state, which is never zero (xorshift64*,
-    /// Vigna 2016).
+    /// Random keys, without end. Holds the state of the random number generator, xorshift64* (Vigna
+    /// 2016), which must not be zero.
     Random(u64),
 }
 
@@ -65,12 +65,14 @@ impl BenchWorkload {
         let line = Call::new(request(key)).to_line();
         let quoted = serde_json::to_string(&name).expect("text serializes");
         let found = memchr::memmem::find(&line, quoted.as_bytes());
-        // The digits are the end of the key, just before its closing quote.
+        // Locate the number at the end of the key, just before its closing quote. Each request
+        // overwrites these digits.
         let digits_at = found.expect("the key is in the line") + quoted.len() - 1 - digits;
         Self { line, digits_at, digits, keys: bench.keys, order }
     }
 
-    /// The request line that each client copies into its buffer, for [`Self::next`] to rewrite.
+    /// Returns the serialized request that each client copies. [`Self::next`] then changes the key
+    /// in the copy for each request.
     pub(super) fn template(&self) -> &[u8] {
         &self.line
     }
@@ -112,8 +114,8 @@ fn request(op: BenchOperation, bench: &BenchArgs, key: Key) -> Request {
         BenchOperation::Put | BenchOperation::Watch => {
             Request::Put(Put { acks: bench.acks, ..Put::new(key, value(bench)) })
         }
-        // The condition always holds: every key was filled with this value, and the put writes the
-        // same value again.
+        // The compare-and-swap always succeeds: the benchmark's setup has stored this value in
+        // every key, and each put writes the same value again.
         BenchOperation::Cas => {
             let if_value = Some(value(bench));
             let conditions = Conditions { if_value, ..Conditions::default() };

@@ -26,8 +26,8 @@ use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts
 
 use checker::CausalChecker;
 
-/// The percentages of operations that only read, and that read and then overwrite. The rest read
-/// and then delete.
+/// The mix of operations in the causal check, in percent. `GETS` only read a key. `PUTS` read a key
+/// and then overwrite it. The rest read a key and then delete it.
 const GETS: usize = 50;
 const PUTS: usize = 42;
 

@@ -85,8 +85,8 @@ struct QuiescenceCheck {
     changes: u32,
 }
 
-/// If the state hashes change more often than this after the check's clients have finished, some
-/// other client is writing.
+/// How often the hashes of the nodes' data may change after the check's own clients have finished.
+/// More changes mean that some other client is writing.
 const CHANGES_MAX: u32 = 20;
 
 impl QuiescenceCheck {
@@ -133,8 +133,8 @@ pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option
 fn comparable(get: &Get) -> Value {
     let mut json = serde_json::to_value(get).expect("strings and numbers serialize");
     if let Some(members) = json.as_object_mut() {
-        // These fields may differ between converged nodes, because they depend on which writes each
-        // node has seen.
+        // Ignore these fields. They depend on which writes a node has received, so they can differ
+        // even between nodes that agree on the values.
         for own in ["context", "version", "create_revision"] {
             members.remove(own);
         }

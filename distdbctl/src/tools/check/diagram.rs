@@ -24,7 +24,7 @@ pub(super) struct HistoryDiagramOperation {
     pub(super) returned_ms: Option<f64>,
     /// A short description of the answer, such as `stored` or the value that was read.
     pub(super) result: String,
-    /// Whether this operation's answer is one of those that contradict each other.
+    /// Whether this operation's result is part of the contradiction that the diagram shows.
     pub(super) contradicts: bool,
 }
 

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long healing a node is retried. A node that has died is skipped at once.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The record of the faults that a run has injected.
+/// The faults that a consistency check has injected so far.
 #[derive(Debug, Default)]
 pub(super) struct InjectedFaults {
     /// The number of injected faults of each kind.
@@ -134,8 +134,8 @@ impl FaultInjector<'_> {
                 Some(())
             }
             InjectedFaultKind::Kill => {
-                // Never kill so many nodes that the majority is lost. A node that was killed
-                // before, and has been restarted, may be killed again.
+                // Kill only a minority of the nodes. A node that was killed before, and has been
+                // restarted, is already counted, so it may be killed again.
                 let is_enough = 2 * (self.injected.killed.len() + 1) < self.nodes.len();
                 if !is_enough && !self.injected.has_killed(victim) {
                     return None;
@@ -194,7 +194,8 @@ impl FaultInjector<'_> {
 
 impl Drop for FaultInjector<'_> {
     fn drop(&mut self) {
-        // Don't heal if this run injects no faults: any existing fault was set by somebody else.
+        // If this check injects no faults, leave the nodes alone: any fault on them was set by
+        // somebody else.
         if !self.kinds.is_empty() {
             self.heal();
         }

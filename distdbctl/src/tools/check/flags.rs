@@ -8,7 +8,7 @@ use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use crate::term::arguments::duration;
 use crate::term::flags::FreshnessFlags;
 
-/// `check`.
+/// The subcommands of `check`, which test the consistency guarantees of a running cluster.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum CheckCommand {
@@ -61,7 +61,7 @@ pub(crate) struct CheckLoadArgs {
     pub(crate) faults: Vec<InjectedFaultKind>,
 }
 
-/// What fails.
+/// The kinds of fault that `check --faults` can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum InjectedFaultKind {
     /// One node loses all links

@@ -232,8 +232,9 @@ impl<'a> LinearizabilityClient<'a> {
                 Outcome::Known(Answer { returned, observed, revision })
             }
             CheckRequestOutcome::Refused(error) => {
-                // Forget the key's value, which may be outdated. Pause unless this was an ordinary
-                // failed swap, because any other refusal suggests that the node is unhealthy.
+                // Forget the last value seen in this key, since it may be outdated. Then back off,
+                // as the node may be unhealthy, unless a compare-and-swap merely found another
+                // value.
                 if self.seen.remove(key).is_none() || error.exit() != CliExitCode::CONDITION_FAILED
                 {
                     run::pause();

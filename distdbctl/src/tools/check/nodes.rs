@@ -151,8 +151,9 @@ fn classify<R: DeserializeOwned>(
     }
 }
 
-/// Whether a failed request certainly had no effect. If the error has no `applied` field, that is
-/// certain only for a failed condition, or a request that was never sent.
+/// Whether a failed request certainly had no effect. The error's `applied` field decides. Without
+/// that field, only a failed condition or a request that was never sent is certain to have had
+/// none.
 fn is_surely_not_applied(error: &CliError) -> bool {
     match (error.applied, error.code) {
         (Some(applied), _) => applied == Applied::No,

@@ -31,15 +31,15 @@ use crate::tools::check::nodes::{CheckedNode, NodeClients};
 /// The default of `--operations`.
 const OPERATIONS_DEFAULT: u64 = 10_000;
 
-/// The most operations of a run that only `--duration` limits. The limit exists because the whole
-/// history stays in memory.
+/// The maximum number of operations in a check that is given `--duration` but not `--operations`. A
+/// limit is needed because all operations are recorded in memory.
 const OPERATIONS_MAX: u64 = 1_000_000;
 
 /// The default duration of a run with `--faults`, over which its operations are spread.
 const FAULT_RUN_DURATION: Duration = Duration::from_secs(15);
 
-/// The longest timeout of a request. It is long enough for an election, and for a paused node to
-/// resume.
+/// The upper limit for the timeout of a check's requests. It is long enough for a leader election,
+/// and for a paused node to resume.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a cluster may take to recover after healing, as a multiple of `--timeout`.
@@ -130,8 +130,8 @@ impl CheckRun {
         NodeClients::new(&self.nodes, self.timeout)
     }
 
-    /// Runs `client` on one thread for each client number, and injects faults until all have
-    /// finished. Returns the injected faults and the elapsed time.
+    /// Runs `client` once for each of the check's clients, on separate threads, and injects faults
+    /// until all have finished. Returns the injected faults and the elapsed time.
     pub(super) fn load(
         &self,
         client: impl Fn(usize, &RequestPacer) + Sync,
@@ -156,7 +156,8 @@ impl CheckRun {
         })
     }
 
-    /// Runs the clients like [`Self::load`], and collects the counts and records that they return.
+    /// Runs the check's clients with [`Self::load`], and merges what they return: their counts of
+    /// outcomes, and the operations that they have recorded.
     pub(super) fn gather<T: Send>(
         &self,
         client: impl Fn(usize, &RequestPacer) -> (OutcomeCounts, Vec<T>) + Sync,
@@ -258,7 +259,7 @@ impl OutcomeCounts {
 #[derive(Debug)]
 pub(super) struct CheckClientResults<T> {
     pub(super) counts: OutcomeCounts,
-    /// The records of all clients. Those of one client are in the order in which it made them.
+    /// The operations that the clients have recorded. Each client's operations keep their order.
     pub(super) records: Vec<T>,
     pub(super) injected: InjectedFaults,
     pub(super) ran: Duration,
@@ -271,7 +272,7 @@ fn rule_of(prefix: &str, nodes: &[CheckedNode], timeout: Duration) -> Result<Rul
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
 }
 
-/// Converts a short text to a value.
+/// Converts `text` to a value that can be stored in a key. Panics if it exceeds the size limit.
 pub(super) fn value(text: &str) -> Value {
     Value::try_from(text.as_bytes().to_vec()).expect("the values of a check are short")
 }

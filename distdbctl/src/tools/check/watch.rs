@@ -82,8 +82,8 @@ fn inconclusive(why: &str) -> CheckFindings {
     }
 }
 
-/// Returns the revision at which the watches start: at most the next revision to be written.
-/// Returns `None` if no node serves a read.
+/// Returns the revision from which the check's watches start. It is no later than the next write,
+/// so they miss none. Returns `None` if no node answers a read.
 fn revision(run: &CheckRun) -> Option<u64> {
     let mut wire = run.wire();
     (0..run.nodes.len()).find_map(|node| {
@@ -96,8 +96,8 @@ fn revision(run: &CheckRun) -> Option<u64> {
     })
 }
 
-/// Writes the marker that ends the run, trying each node until one accepts it. Returns the marker's
-/// revision.
+/// Makes the check's last write, and returns its revision, which every watch must then reach. Tries
+/// the nodes in turn until one accepts the write.
 fn write_end_marker(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
     let mut wire = run.wire();
     let key = &run.keys[0];
@@ -144,8 +144,8 @@ enum DeliveredWatchLine {
     Progress { revision: u64, node: usize },
 }
 
-/// Watches the run's keys from the revision `from`, starting on `node`, until it reaches `end`. The
-/// client library does not remove duplicates, so the checker sees exactly what the nodes sent.
+/// Watches the check's keys from the revision `from` until `end`, connecting to `node` first.
+/// Duplicate events are not filtered out, so the checker sees exactly what the nodes sent.
 fn follow(
     run: &CheckRun,
     from: u64,

@@ -22,8 +22,9 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 /// during which this process is suspended does not count.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The ticks of silence before a probe is sent and, below, before the connection is given up. By
-/// then, TCP has retransmitted a lost packet five times.
+/// After `PROBE_TICKS` ticks without data from the node, a liveness probe is sent. After
+/// `SILENT_TICKS_MAX` ticks, the connection is closed. That leaves TCP time to retransmit a lost
+/// packet five times.
 const PROBE_TICKS: u32 = 3;
 const SILENT_TICKS_MAX: u32 = 12;
 
@@ -40,8 +41,8 @@ pub(super) struct SshLivenessProbe {
 /// is sent, so that a probe can't interleave with a request.
 #[derive(Debug, Default)]
 pub(super) struct SshProbeState {
-    /// Whether probes may be sent. This must be `false` while a request without an id is open,
-    /// because the node reads no further requests until it has answered that one.
+    /// Whether liveness probes may be sent. This must be `false` while a request without an id
+    /// awaits its answer: the node reads nothing else meanwhile, so it could not answer a probe.
     pub(super) is_active: bool,
     pub(super) silent_ticks: u32,
     has_given_up: bool,
@@ -69,7 +70,7 @@ impl SshLivenessProbe {
         self.state.lock().expect("no holder panics")
     }
 
-    /// Whether a probe has had no answer for a tick or more.
+    /// Whether a liveness probe was sent at least one `TICK` ago, and the node is still silent.
     pub(super) fn is_unanswered(&self) -> bool {
         self.lock().silent_ticks > PROBE_TICKS
     }
@@ -79,7 +80,7 @@ impl SshLivenessProbe {
         self.lock().has_given_up
     }
 
-    /// Whether a line is the answer to a probe.
+    /// Whether `line` is the node's answer to a liveness probe, judging by its request id.
     pub(super) fn is_answer(line: &[u8]) -> bool {
         let id = line.strip_prefix(br#"{"id":""#).and_then(|rest| rest.strip_prefix(ID.as_bytes()));
         id.is_some_and(|rest| rest.starts_with(b"\""))
@@ -88,7 +89,8 @@ impl SshLivenessProbe {
 
 impl SshProbeState {
     fn tick(&mut self, mut stream: &UnixStream) {
-        // Unread data is not silence: the command may be too busy to read.
+        // If data is waiting in the socket, the node is alive, and this process is merely too busy
+        // to read. So don't count this tick as silence.
         let mut unread = [PollFd::new(stream.as_fd(), PollFlags::POLLIN)];
         if !self.is_active || poll(&mut unread, PollTimeout::ZERO) != Ok(0) {
             self.silent_ticks = 0;
@@ -97,8 +99,8 @@ impl SshProbeState {
         self.silent_ticks += 1;
         if self.silent_ticks == PROBE_TICKS {
             let hello = Call { id: Some(Id::Text(ID.into())), ..Call::new(Request::Hello) };
-            // No partial write is possible: a Unix socket accepts all of such a short line, or
-            // nothing.
+            // A single `write` is enough: a Unix socket accepts such a short line either whole or
+            // not at all.
             let _ = stream.write(&hello.to_line());
         } else if self.silent_ticks == SILENT_TICKS_MAX {
             self.has_given_up = true;

@@ -30,8 +30,8 @@ pub(crate) enum SshBridgeGreeting {
     Failed(String),
 }
 
-/// The age at which an unfinished SSH login is no longer kept for the next attempt to connect. Once
-/// a connection has hung, this also limits each login.
+/// How long an unfinished SSH login may be carried over from one connection attempt to the next.
+/// After any connection has hung, this is also the timeout of each login.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// When a connection is dropped, its `ssh` process is killed if a request has been unanswered for
@@ -44,12 +44,13 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 pub(super) struct SshProcess {
     logins: Arc<SshLogins>,
     child: Option<Child>,
-    /// When the first line was sent since data last arrived from the node.
+    /// Since when the node has owed us a response. Sending a line sets this if it is `None`, and
+    /// receiving any data clears it.
     unanswered: Option<Instant>,
-    /// The value of the shared count of hung connections when this one last received data. If the
-    /// count has grown since, this connection is presumed hung too.
+    /// How many of the command's ssh connections had hung when this one last received data. If
+    /// another one has hung since, this connection is presumed hung too.
     hangs: u32,
-    /// Whether a liveness probe was unanswered at the last read.
+    /// Whether the connection seemed hung at the last read, because a liveness probe had no answer.
     pub(super) is_suspect: bool,
 }
 
@@ -63,8 +64,8 @@ impl SshProcess {
         self.hangs = self.logins.lock().hangs;
     }
 
-    /// Counts this connection as hung. Each `ssh` process that receives no data after this is
-    /// killed when its connection is dropped.
+    /// Records that this ssh connection has hung. The command's other connections are then presumed
+    /// hung too: their `ssh` processes are killed on drop, unless they receive data first.
     pub(super) fn on_dead(&self) {
         self.logins.lock().hangs += 1;
     }
@@ -99,7 +100,8 @@ pub(super) fn open(
         })?;
     let hangs = logins.lock().hangs;
     let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
-    // Skip lines before the greeting, which a login script may print.
+    // Read up to the greeting of the remote `distdbctl bridge`. Skip any earlier lines, which a
+    // login script may have printed.
     let greeting = loop {
         match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
             Ok(Ok(greeting)) => break Ok(greeting),

@@ -49,7 +49,8 @@ impl SessionFile {
         Ok(seen)
     }
 
-    /// Returns `seen`, bound to `cluster`. Fails if the session belongs to a different cluster.
+    /// Checks that the session state `seen` belongs to `cluster`, and fails if it is from another
+    /// one. Returns `seen` with the cluster's id filled in.
     pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, CliError> {
         match (seen.cluster, cluster) {
             (Some(theirs), Some(cluster)) if theirs != cluster => Err(self
@@ -59,7 +60,7 @@ impl SessionFile {
         }
     }
 
-    /// Merges `seen` into the file.
+    /// Merges the revision and causal context in `seen` into the session file.
     pub(crate) fn add(&self, seen: &Seen) -> Result<(), CliError> {
         if seen.is_empty() {
             return Ok(());

@@ -19,7 +19,7 @@ pub(crate) struct PipelinedSession {
 #[derive(Debug)]
 struct PipelinedSessionState {
     seen: Seen,
-    /// Whether everything in `seen` has been written to the file.
+    /// Whether the session file is up to date with `seen`.
     is_saved: bool,
 }
 
@@ -30,12 +30,13 @@ impl PipelinedSession {
         Self { file, state }
     }
 
-    /// Adds the session's current position to a request.
+    /// Adds what the session has seen to `request`, so that the node does not answer with older
+    /// data.
     pub(crate) fn attach_to(&self, request: &mut Request) {
         self.state().seen.tell(request);
     }
 
-    /// Advances the session in memory to what a reply has shown.
+    /// Merges the revision and causal context of the reply `line` into the session, in memory only.
     pub(crate) fn note(&self, line: &[u8]) -> Result<(), CliError> {
         let seen = Seen::of(line)?;
         let mut state = self.state();

@@ -21,8 +21,8 @@ use crate::tools::check::report::ConsistencyViolation;
 
 use super::{CausalHistoryEvent, CausalSessionOperation};
 
-/// A causal past, as a vector clock: for each client, the number of its events that this past
-/// includes. These are always the client's earliest events.
+/// The events that happened before some point, as a vector clock. The value `n` at index `i` stands
+/// for the first `n` events of client `i`.
 type CausalPast = Vec<usize>;
 
 /// Checks the recorded history of causal sessions. Events are identified by their index in
@@ -39,7 +39,8 @@ pub(super) struct CausalChecker<'a> {
     writers: BTreeMap<(Key, String), usize>,
     /// The acknowledged writes, by key and then by client.
     acknowledged: BTreeMap<Key, Vec<Vec<usize>>>,
-    /// For each write, the writes that replaced it.
+    /// For each write, the later writes that overwrote or deleted its value, all as indexes in
+    /// `events`.
     successors: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -97,8 +98,8 @@ impl<'a> CausalChecker<'a> {
         }
     }
 
-    /// Returns the causal past of a session after its event `at`. That past may include
-    /// unacknowledged writes, which need not have taken effect.
+    /// Returns everything that a client has done or observed up to and including its event `at`, as
+    /// a vector clock. This may include unacknowledged writes, which need not have taken effect.
     fn past_after(&self, at: usize) -> CausalPast {
         let event = &self.events[at];
         let mut past = self.pasts[at].clone();
@@ -156,8 +157,8 @@ impl<'a> CausalChecker<'a> {
         Ok(())
     }
 
-    /// Checks the final `state`, on which all nodes agree: no value is invented, and no
-    /// acknowledged write is lost.
+    /// Checks the final `state`, on which all nodes agree: every value must have been written by a
+    /// client, and no acknowledged write may be lost.
     pub(super) fn judge_last(&self, state: &NodeKeyValues) -> Result<(), ConsistencyViolation> {
         for key in self.acknowledged.keys() {
             let values = state.get(key).map(converge::values).unwrap_or_default();
@@ -180,8 +181,9 @@ impl<'a> CausalChecker<'a> {
         Ok(())
     }
 
-    /// Finds an acknowledged write of `key` that is neither among the `shown` writes nor replaced.
-    /// If `past` is given, only writes in that causal past are considered.
+    /// Finds a lost write of `key`: one that was acknowledged, but is neither among the writes that
+    /// a read returned (`shown`) nor overwritten. With `past`, it considers only the writes that
+    /// happened before the read.
     fn missing(
         &self,
         key: &Key,
@@ -190,9 +192,9 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // Within a past, check only each client's latest acknowledged write of the key. The
-            // client read the key before that write, and the check of that read has covered the
-            // client's earlier writes.
+            // With `past`, only each client's latest acknowledged write of the key needs checking.
+            // The client read the key just before that write, and its earlier writes were checked
+            // against that read.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
@@ -202,14 +204,16 @@ impl<'a> CausalChecker<'a> {
         due.find(|write| !self.is_accounted(*write, shown))
     }
 
-    /// Returns an event's position among those of its client. An event that is not checked yet gets
-    /// `usize::MAX`, so that it is in no causal past.
+    /// Returns the position of the event `at` among its client's events, counted from 1. Returns
+    /// `usize::MAX` if the checker has not reached the event yet, so that no vector clock includes
+    /// it.
     fn number_of(&self, at: usize) -> usize {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Whether a write is accounted for: it is among the `shown` writes, is a deletion, or was
-    /// replaced by a write that is accounted for.
+    /// Returns `false` if a read that returned the writes in `shown` has lost `write`. It is not
+    /// lost if it, or a write that replaced it directly or transitively, is in `shown` or is a
+    /// deletion.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let mut open = vec![write];
         let mut met = BTreeSet::new();
@@ -228,7 +232,8 @@ impl<'a> CausalChecker<'a> {
         false
     }
 
-    /// Finds an acknowledged write in `past` that replaced `write`.
+    /// Finds an acknowledged write that overwrote or deleted the value of `write`, among the events
+    /// that the vector clock `past` includes.
     fn replaced_by(&self, write: usize, past: &CausalPast) -> Option<usize> {
         let successors = self.successors.get(&write).into_iter().flatten().copied();
         let mut past_ones = successors.filter(|after| {
