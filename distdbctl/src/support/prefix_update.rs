@@ -55,14 +55,15 @@ impl ValueWithLease {
     }
 }
 
-/// A snapshot of the keys under a prefix, for `apply` and `revert`. It has only keys in raft mode.
+/// A snapshot of the keys under a prefix, for `apply`, `diff` and `revert`. It has only keys in
+/// raft mode.
 pub(crate) struct PrefixSnapshot {
     prefix: String,
     modes: ModeTable,
     at: Moment,
     /// Whether `add_binary` has added the binary keys to the snapshot.
     has_binary: bool,
-    /// The highest `mod_revision` in the snapshot. A key with a higher one was written after it.
+    /// The highest `mod_revision` of the keys in the snapshot. Any later write has a higher one.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, ValueWithLease>,
 }

@@ -18,7 +18,7 @@ pub(crate) struct FreshnessFlags {
     /// The consistency of the read
     #[arg(long, value_enum, value_name = "HOW")]
     read: Option<ReadLevel>,
-    /// A hidden alias of `--read stale`, which users of other stores tend to try first.
+    /// What users of other stores try first.
     #[arg(long, hide = true, conflicts_with = "read")]
     stale: bool,
 }

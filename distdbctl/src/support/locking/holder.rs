@@ -15,8 +15,8 @@ use crate::term::client::{CliNodeClient, Deadline, decode};
 /// message, and this process can't renew its lease while it waits.
 const LOOKUP_MAX: Duration = Duration::from_millis(500);
 
-/// How many characters of a lock holder's value a message shows. The default value, HOST:PID, fits,
-/// but one set with `--value` may be much longer.
+/// How many characters of a lock holder's value a message shows. The default value, `HOST:PID`,
+/// fits, but one set with `--value` may be much longer.
 const VALUE_CHARS_MAX: usize = 100;
 
 /// Returns a message that says who holds the lock `name`. Returns `None` if the lock is free, is

@@ -62,7 +62,7 @@ impl RolloutView {
     }
 
     /// Returns the failure that has stopped the rollout, if any. That is the `failed` record,
-    /// unless the keys have changed since it was written.
+    /// provided that it refers to the current version of the keys.
     pub(crate) fn halt(&self) -> Option<&RolloutRecord> {
         self.records().failed.as_ref().filter(|_| self.failed == Some(RecordSubject::Current))
     }

@@ -31,7 +31,7 @@ pub(crate) enum SshBridgeGreeting {
 }
 
 /// How long an unfinished SSH login may be carried over from one connection attempt to the next.
-/// After any connection has hung, this is also the timeout of each login.
+/// After any connection has hung, no login may take longer than this.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// When a connection is dropped, its `ssh` process is killed if a request has been unanswered for

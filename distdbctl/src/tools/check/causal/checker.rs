@@ -211,9 +211,9 @@ impl<'a> CausalChecker<'a> {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Returns `false` if a read that returned the writes in `shown` has lost `write`. It is not
-    /// lost if it, or a write that replaced it directly or transitively, is in `shown` or is a
-    /// deletion.
+    /// Whether a read that returned the writes in `shown` is consistent with `write` having
+    /// happened. It is if `write` is in `shown`, is a deletion, or was replaced by a write for
+    /// which this holds in turn.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let mut open = vec![write];
         let mut met = BTreeSet::new();
