@@ -43,10 +43,11 @@ pub(crate) struct TopArgs {
 /// How often the screen is redrawn, if its contents have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If an update is this much overdue, the status line says that the view is not current.
+/// If new data for `top` is this much overdue, the status line warns that the screen is outdated.
 const LATE: Duration = Duration::from_secs(2);
 
-/// The shortest time between updates, because each update costs every member a handshake.
+/// The shortest time between two updates of `top`. Each update costs every member a connection
+/// handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) fn top(
@@ -123,7 +124,8 @@ fn live(
             return Ok(ProcessTermination::By(signal));
         }
         let mut keys = [0; 64];
-        // Call `tcgetattr` to detect a closed terminal, because `read` would just return no bytes.
+        // Read the keys that the user has pressed. On a closed terminal, `read` returns 0 as if no
+        // key was pressed, so call `tcgetattr` first, which fails in that case.
         let read = keyboard.map_or(Ok(0), |terminal| {
             tcgetattr(terminal).and(nix::unistd::read(terminal, &mut keys))
         });
@@ -213,7 +215,7 @@ struct InspectReply {
 
 /// The reports of all members from one update of `top`.
 struct ClusterSample {
-    /// The report of the node that `top` is connected to.
+    /// The `inspect` report of the node that `distdbctl top` is connected to.
     own: TopNodeReport,
     /// The reports of the members that answered in this update. `before` has those of the previous
     /// update.

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct InstanceAddress {
     pub(crate) host: InstanceHost,
-    /// The port, or 0 if the value names none.
+    /// The port of the service instance, or 0 if its registered address has no port.
     pub(crate) port: u16,
 }
 
@@ -21,8 +21,8 @@ pub(crate) enum InstanceHost {
 }
 
 impl InstanceAddress {
-    /// Parses `IP`, `IP:PORT` or `HOST:PORT`. Returns `None` for any other value, which may be a
-    /// secret and must not be served.
+    /// Parses the value of a service's key: `IP`, `IP:PORT` or `HOST:PORT`. Returns `None` for any
+    /// other value. Such a value may be a secret, so it must not appear in DNS answers.
     pub(crate) fn parse(value: &[u8]) -> Option<Self> {
         let text = str::from_utf8(value).ok()?.trim();
         let unbracketed =

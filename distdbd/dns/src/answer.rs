@@ -80,8 +80,9 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     Some(response.finish().into_target())
 }
 
-/// This machine's host name, which helps to select the records of a truncated answer. It is read
-/// only once, so that a client keeps getting the same records.
+/// This machine's host name. If not all records fit in an answer, the name is part of the hash that
+/// selects the records for a loopback client. It is read only once, so that the selection stays the
+/// same.
 static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
 
 /// Warns once that a client without EDNS got a truncated answer. Some can't handle that: musl
@@ -168,15 +169,16 @@ impl<'a> ZoneLookup<'a> {
         let zone = zones.max_by_key(|zone| zone.path.len()).ok_or(OptRcode::REFUSED)?;
         let below = &path[zone.path.len()..];
         let found = zone::find(server.catalog().as_ref().ok_or(OptRcode::SERVFAIL)?, below);
-        // A name also exists if it is an ancestor of another domain that we serve (RFC 8020 §2).
+        // The queried name also exists if we serve a domain below it. NXDOMAIN would tell resolvers
+        // that this domain does not exist either (RFC 8020 §2).
         let exists =
             found.is_some() || server.zones.iter().any(|zone| zone.path.starts_with(&path));
         let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
         let is_apex = below.is_empty();
         let ttl = server.ttl;
         let records_max = server.records_max;
-        // Never answer with a CNAME for a name such as `_web._tcp`: once cached, it would hide the
-        // name's SRV records.
+        // Never answer with a CNAME for an SRV-style name such as `_web._tcp`. A resolver would
+        // cache the CNAME, and follow it instead of querying the name's SRV records.
         let may_alias = !question.qname().first().as_slice().starts_with(b"_");
         let addresses = match question.qtype() {
             Rtype::NS if is_apex => vec![route.server.into()],
@@ -220,11 +222,11 @@ impl<'a> ZoneLookup<'a> {
         response
     }
 
-    /// Writes up to `records_max` randomly chosen records, and fails if they don't all fit.
+    /// Writes up to `records_max` randomly chosen records to the DNS answer.
     ///
-    /// In that case, it writes a subset that is stable for each client, because HAProxy takes a
-    /// missing record for a stopped server. A change of one instance then replaces about one
-    /// record.
+    /// If they don't all fit, this returns an error, and writes a subset that is always the same
+    /// for one client. A random subset would make HAProxy treat the omitted servers as stopped.
+    /// Adding or removing a service instance changes about one record of the subset.
     fn write_sample(
         &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
@@ -256,8 +258,9 @@ impl<'a> ZoneLookup<'a> {
             let target = || self.zone.target(&address.host);
             match (self.question.qtype(), address.ip()) {
                 (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, address.port, target()))),
-                // Use a TTL of 0. If cached, this record would replace the parent zone's delegation
-                // (RFC 2181 §5.4.1), which also names the other servers.
+                // Give the NS record a TTL of 0, because it names only this server. In a resolver's
+                // cache, it would replace the parent zone's NS records, which name all servers (RFC
+                // 2181 §5.4.1).
                 (Rtype::NS, _) => answer.push((name, Ttl::ZERO, Ns::new(target()))),
                 (_, Some(ip)) => self.write_address(answer, name, ip),
                 (_, None) => answer.push((name, ttl, Cname::new(target()))),
@@ -287,8 +290,9 @@ impl<'a> ZoneLookup<'a> {
     }
 }
 
-/// Returns the addresses that answer a query of type `kind`, without duplicates (RFC 2181 §5). If
-/// `may_alias` and all instances have host names, an address query gets one name as a CNAME.
+/// Selects the addresses of a service that answer a DNS query of type `kind`, without duplicates
+/// (RFC 2181 §5). If the service has only host names and `may_alias` is set, an A or AAAA query
+/// gets one of those names, to be sent as a CNAME.
 fn select_addresses(
     mut addresses: Vec<InstanceAddress>,
     kind: Rtype,

@@ -20,8 +20,9 @@ pub(crate) struct ServiceCatalog {
 }
 
 impl ServiceCatalog {
-    /// Stores an instance's key, or removes it if `value` is `None`. If the key is invalid, returns
-    /// the reason, unless the key was already being skipped.
+    /// Adds or updates the service instance that `key` registers, or removes it if `value` is
+    /// `None`. An instance with an invalid name or address is skipped. In that case, returns the
+    /// reason for a warning, unless the key was already skipped before.
     pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
         let service = service_of(key);
         let was_skipped = self.skipped.remove(key);
@@ -44,8 +45,9 @@ impl ServiceCatalog {
         (!was_skipped).then_some(reason)
     }
 
-    /// Returns the addresses of the service with the encoded name `path`. The list is empty if only
-    /// subdomains of that name exist. Returns `None` if the name does not exist at all.
+    /// Returns the addresses of the service whose DNS name is encoded in `path`. The list is empty
+    /// if there is no such service, but there are services in subdomains of the name. Returns
+    /// `None` if there are neither.
     pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<InstanceAddress>> {
         let onwards = (Bound::Included(path), Bound::Unbounded);
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;

@@ -14,15 +14,17 @@ use crate::visible_keys::{KeysChecksum, VisibleKeys};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long to wait for events before checking whether the watch is still current.
+/// How long the DNS server waits for changes of services before it checks whether its watch is
+/// still in contact with the cluster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// If this user may read only some services: how often to check whether the access rules still show
-/// the same keys.
+/// How often the DNS server checks whether changed access rules have revealed or hidden service
+/// keys. It checks only if its Unix user may not read all services.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// How long a checksum comparison waits for watch events that the node sent before the checksum. If
-/// they arrive later, the checksums differ, and the catalog is reloaded needlessly.
+/// How long the DNS server waits for outstanding watch events before it compares its copy of the
+/// service keys with the node's checksum. If an event arrives later, the checksums differ, and the
+/// services are reloaded needlessly.
 const EVENT_WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(client: &Client, server: &DnsServer) {
@@ -44,9 +46,9 @@ fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
         load(client, server, |_| {})?; // Unlike a watch, this works without a majority.
     }
     loop {
-        // Lists and watches of a prefix silently omit keys that the user may not read. To detect
-        // that, watch the single key `services/`: that watch is allowed exactly as long as nothing
-        // is omitted.
+        // Find out whether this Unix user may read all services. A list or watch of the prefix
+        // can't tell, because it silently omits unreadable keys. A watch of the single key
+        // `services/` can: it is denied as soon as any service may be hidden.
         match client.watch(Watch::key(PREFIX)) {
             Ok(sentinel) => follow_all(client, server, sentinel)?,
             Err(error) if error.code() == Some(ErrorCode::Denied) => {
@@ -57,8 +59,9 @@ fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
     }
 }
 
-/// Loads and follows all services. Returns `Ok` when the watch `sentinel` fails, which may mean
-/// that this user can no longer read all of them.
+/// Loads all services into the catalog, and keeps applying their changes. `sentinel` is a watch
+/// that is allowed only while this Unix user may read all services. Returns `Ok` when it fails, so
+/// that the caller checks the permissions again.
 fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Result<(), Error> {
     let revision = load(client, server, |_| {})?;
     let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
@@ -70,8 +73,9 @@ fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Res
     }
 }
 
-/// Loads and follows the services that this user may read. Returns `Ok`, so that the caller reloads
-/// them, when the node's checksum of the visible keys differs or can't be fetched.
+/// Loads the services that this Unix user may read into the catalog, and keeps applying their
+/// changes. To detect changed access rules, it periodically compares the keys with a checksum from
+/// the node. Returns `Ok` if the comparison fails, so that the caller reloads the services.
 fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     let mut keys = VisibleKeys::default();
     let revision = load(client, server, |entry| keys.on_listed(entry))?;
@@ -89,8 +93,9 @@ fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     }
 }
 
-/// Whether the node's checksum of the visible keys matches `keys`. Before comparing, applies the
-/// watch's events up to the checksum's revision.
+/// Whether `keys`, the DNS server's copy of the service keys, has the same checksum as the readable
+/// service keys on the node. Before comparing, this brings the copy up to the revision of the
+/// node's checksum, with the events from `watcher`.
 fn visible_keys_match(
     client: &Client,
     server: &DnsServer,
@@ -119,8 +124,9 @@ fn visible_keys_match(
     Ok(is_same)
 }
 
-/// Waits up to [`CHECK_INTERVAL`] for changes, applies them to the catalog, and returns them. Also
-/// updates `server.is_current`.
+/// Waits up to [`CHECK_INTERVAL`] for changes of service keys, applies them to the service catalog,
+/// and returns them. Also records in `server.is_current` whether the watch is in contact with the
+/// cluster.
 fn apply_next(server: &DnsServer, watcher: &mut Watcher) -> Result<Vec<Event>, Error> {
     let mut events = Vec::new();
     if let Some(changes) = watcher.next_within(CHECK_INTERVAL) {
@@ -143,8 +149,8 @@ fn load(
     mut on_listed: impl FnMut(&Entry),
 ) -> Result<u64, Error> {
     let list = match client.list(PREFIX) {
-        // Fall back to a stale read only for the first load. Later, the node's copy may be older
-        // than the catalog.
+        // If the normal read fails on the first load, read the node's own copy, which may be stale.
+        // Don't do that on a reload: it could replace the services with older data.
         Err(error) if error.code().is_some() && server.catalog().is_none() => {
             client.list(Range::prefix(PREFIX).stale())?
         }

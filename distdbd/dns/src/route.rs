@@ -28,7 +28,8 @@ pub(crate) struct DnsRoute {
 }
 
 impl DnsRoute {
-    /// Creates a route. IPv4-mapped addresses, which an IPv6 socket reports, are converted to IPv4.
+    /// Describes how a DNS query has arrived. An IPv6 socket reports IPv4 addresses as
+    /// `::ffff:a.b.c.d`; these are converted back to IPv4.
     pub(crate) fn new(transport: DnsTransport, client: IpAddr, server: IpAddr) -> Self {
         Self { transport, client: client.to_canonical(), server: server.to_canonical() }
     }

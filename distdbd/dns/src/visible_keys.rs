@@ -14,7 +14,8 @@ use distdb_protocol::value::Value;
 
 use crate::catalog::PREFIX;
 
-/// The node's checksum of all service keys that this user may read, at one revision.
+/// A checksum, computed by the node at one revision, of all service keys that the DNS server's Unix
+/// user may read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeysChecksum {
     pub(crate) revision: u64,
@@ -32,12 +33,13 @@ impl KeysChecksum {
     }
 }
 
-/// A copy of the keys from which the catalog was built, for computing their checksum.
+/// The DNS server's copy of the service keys that it may read. Comparing its checksum with the
+/// node's shows whether changed access rules have revealed or hidden keys.
 #[derive(Debug, Default)]
 pub(crate) struct VisibleKeys {
     items: BTreeMap<Key, Item>,
-    /// Keys written at or after this revision lack their versions and leases. The checksum covers
-    /// those fields, but watch events don't carry them.
+    /// The first revision whose keys in `items` still lack their version and lease. Watch events
+    /// don't carry these fields, so they must be fetched before a checksum is computed.
     incomplete_from: Option<u64>,
 }
 
@@ -60,8 +62,8 @@ impl VisibleKeys {
         }
     }
 
-    /// Whether these keys have the given checksum. Before the call, all events up to the checksum's
-    /// revision must have been passed to [`Self::on_event`].
+    /// Whether this copy of the service keys matches the node's `checksum`. The caller must first
+    /// pass all watch events up to the checksum's revision to [`Self::on_event`].
     pub(crate) fn matches(&mut self, client: &Client, checksum: KeysChecksum) -> bool {
         if self.fetch_missing_metadata(client, checksum.revision).is_err() {
             return false;
@@ -71,8 +73,9 @@ impl VisibleKeys {
         page.into_checksum(0).checksum == Some(checksum.crc)
     }
 
-    /// Reads the versions and leases that watch events lack, as of `revision`. The keys and values
-    /// stay unchanged, so that they still match the catalog.
+    /// Fetches the version and lease, as of `revision`, of each key that a watch event has updated.
+    /// The checksum covers these fields, but events don't carry them. No key is added and no value
+    /// is changed, so the copy still matches what the DNS server serves.
     fn fetch_missing_metadata(&mut self, client: &Client, revision: u64) -> Result<(), Error> {
         let Some(from) = self.incomplete_from else { return Ok(()) };
         let mut scan = Scan::new(Span::prefix(PREFIX));
@@ -90,8 +93,8 @@ impl VisibleKeys {
         Ok(())
     }
 
-    /// Stores a key with its value, or returns `None` if either is invalid. The checksums then
-    /// differ, which only causes a reload.
+    /// Adds a key and its value to this copy of the service keys. Returns `None` if either is
+    /// invalid. The copy then no longer matches the node's checksum, which only causes a reload.
     fn insert(&mut self, key: &str, value: &[u8]) -> Option<&mut Item> {
         let key = Key::try_from(key).ok()?;
         let value = Value::try_from(value.to_vec()).ok()?;

@@ -16,7 +16,8 @@ const DOMAIN_BYTES_MAX: usize = 200;
 #[derive(Debug, Clone)]
 pub(crate) struct DnsZone {
     pub(crate) name: Name<Bytes>,
-    /// The domain's name, encoded by [`catalog::path`].
+    /// The domain's labels from right to left, as [`catalog::path`] encodes them. These bytes are a
+    /// prefix of every encoded name in the domain.
     pub(crate) path: Vec<u8>,
 }
 
@@ -48,9 +49,11 @@ impl DnsZone {
     }
 }
 
-/// Returns the addresses for a name, given as its encoded `path` relative to the domain. Returns
-/// `None` if the name does not exist. A name that has only subdomains yields an empty list;
-/// otherwise resolvers would not query those subdomains (RFC 8020 §2).
+/// Looks up the addresses of a DNS name. `path` is the encoded name without the served domain.
+/// Returns `None` (NXDOMAIN) if the name does not exist.
+///
+/// A name that has subdomains but no addresses yields an empty list. After NXDOMAIN, resolvers
+/// would assume that the subdomains don't exist either (RFC 8020 §2).
 pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),

@@ -2,8 +2,9 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The most permits of one queue. This must be less than `BURST` in `login_limits.rs`, or
-/// concurrent correct logins would trigger the rate limit.
+/// The most jobs that one `CpuQueue` runs at a time. This must be less than `BURST` in
+/// `login_limits.rs`: a login in progress counts as failed, so more concurrent logins would trigger
+/// the rate limit.
 const THREADS_MAX: usize = 8;
 
 /// A first-come, first-served queue for CPU-heavy work. It has half as many permits as there are
@@ -22,8 +23,8 @@ impl CpuQueue {
         self.0.acquire().await.expect("it is never closed")
     }
 
-    /// Waits for a permit, and runs `work` on another thread. The permit is held until `work` ends,
-    /// even if the caller's future is dropped.
+    /// Waits for a free slot in the queue, and runs `work` on another thread. The slot stays
+    /// occupied until `work` ends, even if the caller's future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,

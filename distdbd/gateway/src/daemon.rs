@@ -32,24 +32,24 @@ const POLL: Duration = Duration::from_millis(500);
 /// How often the daemon is polled while it is absent, not ready, or without a leader.
 pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 
-/// A daemon that takes this long to answer is considered hung. It never waits for a disk or a peer
-/// before it reports its status.
+/// A daemon that takes this long to answer is considered hung. A slow disk or peer can't cause such
+/// a delay, because the daemon reports its status without waiting for either.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// For this long, a node that is catching up with a leader, as after a partition, counts as
-/// leaderless instead of not ready. So the gateway's port stays open if the node is only slightly
-/// behind.
+/// How long the gateway keeps its port open while the node catches up with the leader, for example
+/// after a partition. During this time, the node is treated as merely having no leader.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
 /// The delay before another attempt to publish the gateway's client URLs.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 
-/// How long the gateway still sends writes after the daemon has announced that it is stopping. The
-/// daemon serves for only 2 s more, so a later write would hang until it is cut off.
+/// How long the gateway still forwards writes after the daemon has announced that it is stopping.
+/// The daemon stops serving 2 s after the announcement, so a later write would hang and then be cut
+/// off.
 const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
 
-/// The request id of the wait for the daemon's `stopping` notice. No other request on the
-/// monitoring connection has an id.
+/// The id of the request that the daemon answers when it begins to stop. The gateway's other
+/// requests on the same connection have no id.
 const STOP_NOTICE: u64 = 1;
 
 /// The connection on which the gateway monitors a serving daemon. A daemon that is told to stop
@@ -59,8 +59,8 @@ pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
-    /// Whether the daemon accepts binary frames. An older daemon without frames also counts each
-    /// watch towards its limit of open requests.
+    /// Whether the daemon accepts requests in binary frames. The gateway also uses this to
+    /// recognize an older daemon, which counts each watch towards its limit of open requests.
     pub(crate) has_frames: bool,
     pub(crate) has_binary_keys: bool,
     /// Whether requests must name their etcd user, so that the daemon checks that user's
@@ -68,7 +68,8 @@ pub(crate) struct DaemonConnection {
     pub(crate) has_auth: bool,
     /// Whether the daemon is an agent, which has no client URLs to publish.
     pub(crate) is_agent: bool,
-    /// When the node began to catch up after regaining its leader; `None` if it is not catching up.
+    /// When the node, back in contact with a leader, began to catch up with it; `None` if the node
+    /// is not catching up.
     returned_at: Option<Instant>,
 }
 
@@ -98,8 +99,9 @@ impl DaemonConnection {
         daemon.has_binary_keys =
             hello.features.iter().any(|feature| feature == common::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
-        // From cluster version 3 on there may be etcd users. Name them even to a daemon that can't
-        // check them, so that it refuses the requests instead of serving them unchecked.
+        // From cluster version 3 on, etcd users may exist, so requests must name their user. That
+        // holds even if this daemon is too old to check users: it then refuses the requests,
+        // instead of serving them unchecked.
         daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
             || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))
@@ -163,8 +165,9 @@ impl DaemonConnection {
         }
     }
 
-    /// Returns the daemon's status, or an error if it has stopped serving. A daemon without a
-    /// leader counts as serving if it answers local reads; a removed member does not.
+    /// Fetches the daemon's status. Fails if the daemon no longer serves clients. A daemon without
+    /// a leader still counts as serving if it answers stale reads, which a member that was removed
+    /// from the cluster does not.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.request(Request::Status).await?;
         let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
@@ -189,12 +192,14 @@ impl DaemonConnection {
     }
 
     async fn send(&mut self, call: &Call) {
-        // Ignore a write error: the daemon may have sent an error line that explains it.
+        // Ignore a write error. The next read reports the failure, with the daemon's reason if it
+        // sent one before closing the connection.
         let _ = self.writer.write_all(&call.to_line()).await;
     }
 
-    /// Returns the daemon's next line, or `None` if that line answers the wait for `stopping`. A
-    /// daemon of 0.3.0 refuses that wait, which does not mean that it is stopping.
+    /// Reads the daemon's next line. Returns `None` if the line answers the `stopping` request,
+    /// which waits for the daemon to begin its shutdown. Only a successful answer sets
+    /// `is_stopping`, because distdbd 0.3.0 refuses that request.
     async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let line = self.lines.next().await.map_err(|_| closed())?;
         if id_of(&line) != Some(STOP_NOTICE) {
@@ -221,8 +226,8 @@ impl DaemonConnection {
     }
 }
 
-/// Whether the node is not ready because of its own state rather than a missing leader, so that
-/// clients may be better served by another member.
+/// Whether the node is not ready for a reason of its own: it knows a leader, or it has stalled.
+/// Unlike during an election, another member may then serve clients better.
 pub(crate) fn is_unfit(status: &Status) -> bool {
     !status.ready && (status.leader.is_some() || status.progress == Some(MemberProgress::Stalled))
 }

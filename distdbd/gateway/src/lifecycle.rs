@@ -34,8 +34,8 @@ use crate::tls::ReloadingTls;
 /// After the gateway or its daemon is told to stop, calls in progress get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// If the daemon is no longer ready, calls in progress get this long to finish. The daemon may
-/// still forward writes, but reads would hang.
+/// When the daemon stops being ready, calls in progress get this long to finish. Writes may still
+/// succeed, because the daemon can forward them to the leader, but reads would hang.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// After the connection to the daemon is lost, streams get this long to notify their clients.
@@ -47,8 +47,8 @@ const ACCEPT_QUEUE: u32 = 4_096;
 /// The default of `--max-watches`.
 const WATCHES_MAX: usize = 131_072;
 
-/// The default limit for watches that count towards the daemon's `--user-limit`. It leaves some of
-/// that limit's 4,096 connections and requests for other calls.
+/// The default of `--max-watches` if the daemon counts watches towards its `--user-limit`. That
+/// limit is 4,096 connections and requests by default, and some must remain for other calls.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
 /// Why the gateway can't run. The exit codes are those of `distdbd`.

@@ -35,8 +35,8 @@ impl AtomicMetric {
         self.0.fetch_sub(amount, Ordering::Relaxed);
     }
 
-    /// Adds `amount` until the returned guard is dropped. Returns `None`, and leaves the gauge as
-    /// it was, if the sum would exceed `max`.
+    /// Adds `amount` to the gauge, and returns a guard that subtracts it again when dropped. If the
+    /// gauge would exceed `max`, returns `None` and leaves the gauge unchanged.
     pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<GaugeIncrementGuard> {
         let before = self.0.fetch_add(amount, Ordering::Relaxed);
         Some(GaugeIncrementGuard(self, amount)).filter(|_| before + amount <= max)

@@ -41,7 +41,8 @@ use crate::wire::read_budget::ReadMemoryBudget;
 /// default timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long a call that needs no majority waits for a lagging follower to catch up.
+/// How long a call waits for this node to catch up with the leader, if the call can also be served
+/// from the node's older state.
 pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The gateway's settings, from its flags and from the features of the daemon.
@@ -55,11 +56,12 @@ pub(crate) struct GatewaySettings {
     pub(crate) token_ttl: Duration,
     pub(crate) txn_ops_max: usize,
     pub(crate) watches_max: usize,
-    /// How many of the `watches_max` watches may belong to waiting locks and elections. Each of
-    /// those needs its own connection to the daemon.
+    /// The most Lock and Election calls that may wait at a time. Each waits on a watch that has its
+    /// own connection to the daemon, and also counts towards `watches_max`.
     pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
-    /// Whether the daemon lets a paused watch continue after a compaction.
+    /// Whether the daemon supports `continues` in `watch_range`. With that field, a watch that was
+    /// just paused for a slow client can resume at a revision that was compacted recently.
     pub(crate) may_continue: bool,
     /// Whether the daemon accepts binary keys and ranges in bytes.
     pub(crate) has_binary_keys: bool,
@@ -78,9 +80,9 @@ pub(crate) struct NodeHandle {
     cluster_version: AtomicU32,
     /// Whether the daemon refused the last request that stores data because of the quota.
     was_quota_refused: AtomicBool,
-    /// One connection for each kind of request, as chosen by [`lane_of`]. The daemon stops reading
-    /// a connection while many long answers are pending on it, which must not delay the other
-    /// kinds.
+    /// The connections to the daemon, one for each kind of request (see [`lane_of`]). The daemon
+    /// stops reading a connection that has many long answers pending, so on a shared connection one
+    /// kind could block the others.
     lanes: [Client; 6],
     puts: PendingBatches<PlainPut>,
     reads: PendingBatches<Scan>,
@@ -89,8 +91,8 @@ pub(crate) struct NodeHandle {
     pub(crate) leader: LeaderMonitor,
     /// Cancelled when the gateway closes its client port.
     pub(crate) stopping: CancellationToken,
-    /// The time after which the gateway refuses writes. It is set when the daemon announces that it
-    /// is stopping.
+    /// The time from which the gateway refuses writes, because the daemon is about to exit. It is
+    /// unset until the daemon announces that it is stopping.
     pub(crate) writes_until: OnceLock<Instant>,
 }
 
@@ -119,8 +121,8 @@ impl NodeHandle {
         }
     }
 
-    /// The latest revision that a client of this gateway can have seen. The node's own state may be
-    /// older, because a follower answers writes before it has applied them.
+    /// The latest revision that a client of this gateway can have seen. The node's store may still
+    /// be at an older revision, because a follower acknowledges writes before it applies them.
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Relaxed)
     }
@@ -129,9 +131,9 @@ impl NodeHandle {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// Records the Raft term for response headers, unless the node may be lagging. Patroni treats
-    /// any data with the latest term as current, so a lagging node must keep reporting its old
-    /// term.
+    /// Updates the Raft term that etcd response headers report, but only if the node's data
+    /// `is_current`. Patroni trusts any response that has the latest term, so a lagging node must
+    /// keep reporting its old term.
     pub(crate) fn note_term(&self, term: u64, is_current: bool) {
         if is_current {
             self.term.fetch_max(term, Ordering::Relaxed);
@@ -151,8 +153,8 @@ impl NodeHandle {
         request.version() <= self.cluster_version()
     }
 
-    /// Converts the span of a watch to a form that the daemon accepts. An older daemon accepts only
-    /// text bounds.
+    /// Returns the key range `span` in a form that the daemon can watch. For an older daemon
+    /// without binary keys, the range's bounds are converted from bytes to text.
     pub(crate) fn to_watch(&self, span: Span) -> Span {
         if self.settings.has_binary_keys { span } else { text_only::span(&span) }
     }
@@ -202,8 +204,8 @@ impl NodeHandle {
         Ok([waiter, self.admit_watch()?])
     }
 
-    /// A client of the daemon for probes, and for the watches of locks and elections. Each of those
-    /// watches opens its own connection.
+    /// Returns the daemon client for health probes, and for the watches on which locks and
+    /// elections wait. The client opens a separate connection for each watch.
     pub(crate) fn client(&self) -> &Client {
         &self.lanes[0]
     }
@@ -258,9 +260,9 @@ impl CallContext {
         self.send(request).await
     }
 
-    /// Sends a request to a cluster that was last seen at a version without binary keys. Only the
-    /// leader knows whether that is still so. The request is therefore tried unchanged first, and
-    /// rewritten for text keys if the version refuses it.
+    /// Sends a request while the last known cluster version does not support binary keys. The
+    /// cluster may have been upgraded since, which only the leader knows. So the request is first
+    /// sent unchanged. If that fails with a version error, it is rewritten to use text keys.
     async fn request_of_old_cluster<R: DeserializeOwned>(
         &self,
         request: Request,
@@ -297,7 +299,8 @@ impl CallContext {
             self.node.was_quota_refused.store(is_refused, Ordering::Relaxed);
         }
         let (reply, _) = outcome?;
-        // A reply has a term only in raft mode. The default of 0 changes neither counter.
+        // Record the reply's Raft term and revision. Outside raft mode a reply has no term; both
+        // are then taken as 0, which leaves the recorded values unchanged.
         let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
         self.node.note_term(term, reply.header.served != Some(Served::Stale));
         self.node.note_revision(revision);
@@ -319,7 +322,7 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    // Test for a denial first, because converting it to a `Status` would log a warning.
+    // Rule out `Denied` first, because converting that error to a `Status` logs a warning.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 

@@ -62,8 +62,8 @@ impl PasswdArgs {
     }
 }
 
-/// Returns the user's stored hash if `password` is already the user's password. Reusing that hash
-/// keeps the salt; a new salt would fail the logins that are in progress.
+/// Returns the etcd user's stored bcrypt hash if the new `password` equals the current one. The
+/// caller stores that hash again, because a hash with a new salt would make concurrent logins fail.
 async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<String> {
     let ask = async |question| {
         let call = Call::new(Request::EtcdAuth(AuthQuery::new(question)));

@@ -25,7 +25,8 @@ pub(crate) fn hash(password: &str) -> Result<String, Status> {
     Ok(hash_like(password, None))
 }
 
-/// Hashes a password with an existing salt. Returns `None` if the password is too long to be set.
+/// Hashes `password` with the salt of a stored bcrypt hash, so that the two hashes can be compared.
+/// Returns `None` if the password exceeds bcrypt's length limit.
 pub(crate) fn hash_again(password: &str, salt: &str) -> Option<String> {
     (password.len() <= BYTES_MAX).then(|| hash_like(password, Some(salt)))
 }
@@ -41,8 +42,8 @@ pub(crate) fn hash_like(password: &str, start: Option<&str>) -> String {
     parts.format_for_version(Version::TwoB)
 }
 
-/// Normalizes a bcrypt hash from a client to the form that a login computes. Returns `None` if the
-/// hash is malformed, or its cost is not allowed.
+/// Rewrites a bcrypt hash that a client has supplied in the `$2b$` format, so that it equals the
+/// hash that a login computes. Returns `None` if the hash is malformed, or its cost is not allowed.
 pub(crate) fn adopt(hash: &[u8]) -> Option<String> {
     Some(parse(str::from_utf8(hash).ok()?)?.format_for_version(Version::TwoB))
 }

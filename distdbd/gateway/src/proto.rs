@@ -75,8 +75,8 @@ macro_rules! messages {
                     (length > chunked::PIECE_BYTES).then_some(length)
                 }
 
-                // An inline function is compiled only if it is used, and only responses use this
-                // one.
+                // `#[inline]` makes rustc generate this function only where it is used. Only the
+                // response messages use it.
                 #[inline]
                 fn split(self, to: &mut chunked::ChunkedProtobufEncoder) -> chunked::ProtobufEncodeFuture<'_> {
                     Box::pin(async move {

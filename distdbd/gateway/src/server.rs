@@ -60,18 +60,20 @@ const CALLS_MAX: u16 = 16_384;
 /// gateway has not read.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
-/// The HTTP/2 window of a connection. `h2` closes a connection that has more than one short unread
-/// frame per 512 bytes of this window. So it must be large enough that, in a burst, a stream's own
-/// window fills first: that holds 35,000 lease renewals, or 105,000 empty messages.
+/// The HTTP/2 flow-control window of a connection.
+///
+/// `h2` closes a connection that has more than one short unread frame per 512 bytes of this window.
+/// The window is therefore so large that, in a burst of short messages, the stream's own window
+/// fills first. A stream's window holds 35,000 lease renewals, or 105,000 empty messages.
 const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
-/// The budget for the unsent messages of all streams. Above it, streams produce no further
-/// messages, and clients that don't read are disconnected.
+/// The memory limit for the unsent messages of all streaming calls. Above it, streams produce no
+/// further messages, and clients that don't read are disconnected.
 const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
 const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The budget for the unsent long responses of unary calls. Above it, clients that don't read their
-/// responses are disconnected.
+/// The memory limit for large responses to unary calls that are not sent yet. Above it, clients
+/// that don't read their responses are disconnected.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -117,8 +119,8 @@ struct ClientConnection {
     /// Cancelling this token closes the connection at once, to free responses that the client does
     /// not read.
     evicted: Arc<CancellationToken>,
-    /// Notified on each HTTP/2 request. At shutdown, this shows that the connection can take a
-    /// GOAWAY.
+    /// Notified on each HTTP/2 request. At shutdown, this tells HTTP/2 connections, which get a
+    /// GOAWAY at once, from HTTP/1 connections, which get time for a last request.
     uses_http2: Notify,
 }
 
@@ -127,8 +129,8 @@ impl SharedServerState {
     /// the number of connections.
     pub(crate) fn new(tls: Option<Arc<ReloadingTls>>, files_max: u64) -> Self {
         let mut http = Builder::new(TokioExecutor::new());
-        // Use `writev`, or hyper would copy responses into its own buffer, where the backlog's
-        // accounting can't see them.
+        // Use `writev`, so that hyper holds our buffers until they are sent. Otherwise it would
+        // copy the responses, and the copies would escape the memory limit for unsent responses.
         http.http1().writev(true).max_buf_size(64 * 1024);
         http.http2()
             .auto_date_header(false)
@@ -158,8 +160,8 @@ impl SharedServerState {
         }
     }
 
-    /// Makes the memory budget for long reads. It pauses them while this server has too many unsent
-    /// responses.
+    /// Creates the memory budget for reads that span several pages. The budget also pauses those
+    /// reads while this server has too many unsent responses.
     pub(crate) fn read_budget(&self) -> ReadMemoryBudget {
         ReadMemoryBudget::new(Arc::clone(&self.answers))
     }
@@ -290,8 +292,9 @@ impl ClientConnection {
         }
     }
 
-    /// Waits until the connection should shut down gracefully. For HTTP/2 that is when the port
-    /// closes, and for HTTP/1 `LAST_REQUEST_TIME_MAX` later.
+    /// Waits until this connection should begin its graceful shutdown. An HTTP/2 connection does so
+    /// when the gateway closes its port. An HTTP/1 connection waits `LAST_REQUEST_TIME_MAX` longer,
+    /// in case a request is on its way.
     async fn shutdown_due(&self) {
         self.node.stopping.cancelled().await;
         let _ = timeout(LAST_REQUEST_TIME_MAX, self.uses_http2.notified()).await;

@@ -155,8 +155,8 @@ impl From<Error> for Status {
             ErrorCode::Quota => Self::NO_SPACE,
             ErrorCode::Corrupt => Self::CORRUPT,
             ErrorCode::Denied => {
-                // Throttle the two kinds of denial separately, so that frequent ordinary denials
-                // don't suppress the warnings about rare administrative calls.
+                // Rate-limit the warnings about denied administrative calls separately. Otherwise
+                // frequent denials of ordinary calls could suppress them.
                 let warning = if lacks_admin(&error) { &ADMIN_DENIED } else { &DENIED };
                 let advice = advice_on_denial(&error);
                 warning.log_without_client(advice.as_deref().unwrap_or(error.message()));

@@ -9,21 +9,23 @@ use common::ops::request::Request;
 use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
-/// The percentage of operations that are puts. The rest are deletes.
+/// The percentage of a test client's writes that are puts. The rest are deletes.
 const PUTS: usize = 85;
 
-/// A put or delete that a client has sent, and that took effect or may have.
+/// A put or delete that a client of `distdbctl check` has sent. Writes that certainly had no effect
+/// are not recorded.
 #[derive(Debug, Clone)]
 pub(super) struct RecordedWrite {
-    /// The revision of the write; `None` if its outcome is unknown.
+    /// The revision that the cluster has assigned to the write; `None` if the client could not
+    /// learn whether the write took effect.
     pub(super) revision: Option<u64>,
     pub(super) key: Key,
     /// The value that was put; `None` for a deletion.
     pub(super) value: Option<String>,
 }
 
-/// Runs the writing clients until the run is over. Returns every write that took effect or may
-/// have.
+/// Runs clients that put and delete keys until the check ends. Returns all their writes, except
+/// those that certainly had no effect.
 pub(super) fn write(run: &CheckRun) -> CheckClientResults<RecordedWrite> {
     run.gather(|number, pace| {
         let mut writer = CheckWriterClient {

@@ -20,7 +20,8 @@ const WIDTHS: [usize; 8] = [9, 6, 6, 8, 6, 6, 6, 5];
 /// The width of a member's row without its name.
 const ROW_WIDTH: usize = 69;
 
-/// The number of lines below the member table that headings, blank lines and the status line take.
+/// The lines of the `top` screen that are reserved, below the member table, for headings, blank
+/// lines and the status line.
 const OTHER_LINES: usize = 5;
 
 /// One member's row in `top`. Its rates cover the member's own clients, since the previous update.
@@ -58,7 +59,8 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
     let rate = |of: fn(&Activity) -> Histogram| {
         let now = &report?.activity;
         let before = &before?.activity;
-        // A node's clock starts again when it restarts, so there is no rate across a restart.
+        // Compute the time between the node's two reports. Its clock starts again when the node
+        // restarts, so show no request rate if the clock has not advanced.
         let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
         let new = of(now).since(&of(before));
         let count = new.count() as f64;

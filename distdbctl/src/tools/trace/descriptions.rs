@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-/// Returns the sentence template for an event, in which `{field}` stands for that field of the
-/// event's JSON `line`. Returns `None` for internal events that only trace checkers need.
+/// Returns the template of the sentence that describes the trace event `name` to operators. In the
+/// template, `{field}` stands for that field of the event's JSON, `line`. Returns `None` for
+/// internal events, which only the tools that verify traces need.
 pub(super) fn sentence(name: &str, line: &Value) -> Option<&'static str> {
     let is = |member: &str| line[member] == true;
     Some(match name {

@@ -10,11 +10,11 @@
 
 use super::event::{NodeNames, TraceEvent};
 
-/// The minimum width of a node's column.
+/// The minimum width, in characters, of a node's column in `trace --diagram`.
 const WIDTH_MIN: usize = 11;
 
-/// One row of the diagram: an event, and the number of similar earlier events that it also stands
-/// for.
+/// One row of `trace --diagram`. Consecutive similar events share a row: `event` is the last of
+/// them, and `more` counts the others.
 struct TraceDiagramRow<'a> {
     event: &'a TraceEvent,
     more: usize,

@@ -26,8 +26,8 @@ pub(crate) struct TraceEvent {
 const COMMON_FIELDS: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
 
 impl TraceEvent {
-    /// Parses an event from its JSON, or returns `None` if `line` is not an event. `now_us` is the
-    /// node's clock at the time of the report, from which the event's age is computed.
+    /// Parses a trace event from its JSON, or returns `None` if `line` is not an event. The event's
+    /// age is computed from `now_us`, the node's clock when it reported the event.
     pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
         let node = text("node")?;
@@ -57,7 +57,8 @@ impl TraceEvent {
     }
 }
 
-/// Removes heartbeats, their answers, and the state records that only trace checkers need.
+/// Removes routine events from a trace: Raft heartbeats, their answers, and the `*State` events,
+/// which record a node's state for the tools that verify traces.
 pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     let mut appended = BTreeMap::new();
     events.retain(|event| {
@@ -73,8 +74,8 @@ pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     });
 }
 
-/// Condenses Raft replication: of the replication and read events between a node's other events,
-/// only its last `Apply` is kept.
+/// Shortens a trace by removing the events of Raft replication and of reads. Of each series of such
+/// events on one node, only the last `Apply` is kept.
 pub(super) fn sum_up_replication(events: &mut Vec<TraceEvent>) {
     let mut applied_later = BTreeSet::new();
     events.reverse();
@@ -120,8 +121,8 @@ impl NodeNames {
         self.0.get(id).map_or(id, String::as_str)
     }
 
-    /// Describes an event in a sentence for operators. Returns `None` for an event that has no
-    /// sentence.
+    /// Describes a trace event in an English sentence for operators. Returns `None` for internal
+    /// events, which have no description.
     pub(crate) fn sentence(&self, event: &TraceEvent) -> Option<String> {
         let parts = descriptions::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
         let filled = |(at, part): (usize, &str)| match at % 2 {

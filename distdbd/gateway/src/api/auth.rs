@@ -33,13 +33,15 @@ type AuthChangeResult = Result<AuthResponse, Status>;
 pub(crate) enum MethodAuthRequirement {
     /// Anybody may call the method. Tokens and certificates are ignored.
     Open,
-    /// The gateway checks nothing, because the daemon checks every request of the handler.
+    /// The daemon checks the caller's permissions on each request that the method's handler sends,
+    /// so the gateway checks nothing in advance.
     Checked,
     Login,
     Root,
 }
 
-/// Fails unless the caller meets `rule`. As in etcd, the check works without a majority.
+/// Fails unless the client is logged in, or has the role root, if `rule` requires that. As in etcd,
+/// the check works even if the cluster has no majority.
 pub(crate) async fn require(
     context: &CallContext,
     rule: MethodAuthRequirement,
@@ -51,8 +53,8 @@ pub(crate) async fn require(
         MethodAuthRequirement::Root => AuthQuestion::Status,
     };
     match query_locally(context, question.clone()).await {
-        // This node may not yet have applied the change that permits the call, so check again with
-        // a linearizable read.
+        // The refusal comes from this node's own copy of the users and roles, which may be
+        // outdated. Check again with a linearizable read.
         Err(refusal) if refusal.code != Code::Unavailable => {
             query(&context.with_timeout(LAG_MAX), question).await.map(drop).or(Err(refusal))
         }
@@ -60,11 +62,12 @@ pub(crate) async fn require(
     }
 }
 
-/// Returns the login that `token` belongs to, or `None` if there is none.
+/// Has the daemon verify an etcd auth token. Returns the login that has issued `token`, or `None`
+/// if the token is not valid.
 ///
-/// The node first catches up with the leader, so that its later local checks know every permission
-/// that was granted before the login. Without a majority, the node accepts the tokens that it can
-/// verify from its own state.
+/// The node first catches up with the leader. Later permission checks use the node's own state, and
+/// must see every permission that was granted before the login. Without a majority, the node
+/// accepts the tokens that it can verify from its own state.
 pub(crate) async fn login_of(
     context: &CallContext,
     token: String,
@@ -152,8 +155,8 @@ pub(crate) async fn set_password(
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
 }
 
-/// Returns the user's stored hash if `password` is already the user's password. Reusing that hash
-/// keeps the salt; a new salt would fail the logins that are in progress.
+/// Returns the etcd user's stored bcrypt hash if the new `password` equals the current one. The
+/// caller stores that hash again, because a hash with a new salt would make concurrent logins fail.
 async fn stored_hash(context: &CallContext, user: &str, password: &str) -> Option<String> {
     let own = context.as_gateway();
     let salt = query(&own, AuthQuestion::Salt(user.to_owned())).await.ok()?.salt?;

@@ -35,8 +35,8 @@ pub(crate) async fn member_list(
         client_urls: if member.id.0 == node.id && !node.settings.client_urls.is_empty() {
             node.settings.client_urls.clone()
         } else if stale_urls {
-            // Omit stale URLs: Patroni tries every listed URL, and demotes its primary if that
-            // takes too long.
+            // This non-voting member has stopped or has long been absent, so omit its URLs. Patroni
+            // tries every listed URL, and demotes its primary if that takes too long.
             Vec::new()
         } else {
             client_urls

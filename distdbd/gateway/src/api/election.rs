@@ -79,8 +79,8 @@ pub(crate) async fn observe(
     }
 }
 
-/// Reads the leader of the election `name` at `revision`; 0 means the latest revision. The
-/// response's header has the revision that was read.
+/// Reads which candidate led the etcd election `name` at `revision`; 0 means the latest revision.
+/// The response's header has the revision that was read.
 async fn leader_at(
     context: &CallContext,
     name: &[u8],

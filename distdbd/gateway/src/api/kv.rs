@@ -38,8 +38,9 @@ pub(crate) async fn range(
         if page.cut
             && let Some(expected) = reader.must_queue(&scan_of(&request)?, &page)
         {
-            // Drop the page, and start again after waiting for memory. A queued read must hold no
-            // memory, and its revision might be compacted during the wait.
+            // The range has more pages, and must wait for memory. Drop the first page, and read it
+            // again after the wait: a waiting read must hold no memory. Besides, the page's
+            // revision might be compacted in the meantime.
             drop(page);
             Box::pin(context.until_deadline(reader.queue(expected))).await?;
             continue;
@@ -60,8 +61,10 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
     Ok(scan)
 }
 
-/// Reads the first page of a range, and returns it with the revision of the store that answered.
-/// The futures of the rare paths are boxed, because each call's future is copied several times.
+/// Reads the first page of a range, and returns it with the store's revision at that time.
+///
+/// The rarely used futures are boxed to keep this function's future small, because it is copied
+/// several times in each call.
 async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
     if request.serializable {
@@ -70,8 +73,9 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     if scan.span.key().is_some()
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
-        // If the batch's size limit has cut the page, read the key again in its own request, where
-        // one key always fits. Fetching the rest of the page instead could fail after a compaction.
+        // A batched read returns a cut page if the batch has reached its size limit. In that case,
+        // read the key again without batching. Fetching only the rest of the page could fail,
+        // because its revision may be compacted by then.
         && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
@@ -80,9 +84,11 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     Ok(alone.await?)
 }
 
-/// Reads from this node's own state, without a majority. If the node is behind the writes that this
-/// gateway has answered, the read waits up to `LAG_MAX` for them, because in etcd a read sees the
-/// writes that its member has answered. If that wait fails, the older result is returned.
+/// Reads from this node's own state, which needs no majority.
+///
+/// In etcd, such a read sees all writes that the same member has acknowledged. So if the node has
+/// not yet applied a write that this gateway has acknowledged, the read waits up to `LAG_MAX` for
+/// it. If that wait fails, the older result is returned.
 pub(super) async fn read_locally(
     context: &CallContext,
     mut scan: Scan,
@@ -109,8 +115,8 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
     match context.request::<Page>(Request::Scan(probe)).await {
         Ok(_) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::Compacted) => Ok(true),
-        // Report any other failure as a timeout, because clients resume a watch stream only after
-        // an error with the code Unavailable.
+        // This error ends the client's watch stream. Report it as a timeout, which has the code
+        // Unavailable: clients resume their watches only after that code.
         Err(_) => Err(Status::TIMED_OUT),
     }
 }
@@ -118,7 +124,8 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
 /// Waits until the node has applied all committed writes, which needs a majority.
 pub(crate) async fn catch_up(context: &CallContext) -> Result<(), Status> {
     match context.as_gateway().request::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
-        // Ignore a denial: a Unix user who may read no key has no request with which to wait.
+        // Ignore a denial. Waiting is done by a linearizable read, so it is impossible if the
+        // gateway's Unix user may read no key.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -148,8 +155,8 @@ fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
 }
 
 async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutResponse, Status> {
-    // Use a transaction, because the daemon's `put` would also write keys that are not in raft
-    // mode.
+    // Send the put as a transaction, which the daemon accepts only for keys in raft mode. A plain
+    // `put` request would also write keys of the other replication modes.
     let transaction = Transaction::of([put_step(&request)?]);
     let mut done: Transacted = match context.request(Request::Transact(transaction)).await {
         Ok(done) => done,
@@ -220,9 +227,9 @@ pub(super) async fn previous(
     Ok(reader.complete(page, || keys::span(key, range_end).map(Scan::new)).await?.kvs)
 }
 
-/// The error for a write that was applied, but whose result can't be read completely. It is a
-/// timeout, because that is the only error after which clients assume that the write may have taken
-/// effect.
+/// Logs that a write was applied, but that the rest of its response can't be read from the daemon.
+/// Returns a timeout for the client: after any other error, etcd's clients would assume that the
+/// write had no effect.
 pub(super) fn after_write(status: Status) -> Status {
     tracing::warn!("a write was done, but the rest of its answer can't be read: {status}");
     Status::TIMED_OUT
@@ -233,8 +240,8 @@ pub(crate) async fn compact(
     request: CompactionRequest,
 ) -> Result<CompactionResponse, Status> {
     let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
-    // etcd refuses to compact a revision twice, but the daemon accepts a compaction that removes
-    // nothing. To detect that case, first read at the preceding revision.
+    // etcd refuses to compact the same revision twice, but the daemon would accept that. So first
+    // read at the preceding revision: this fails as compacted if `revision` was compacted before.
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision.saturating_sub(1).max(1));
     let (_, latest) = context.request_at::<Page>(Request::Scan(probe)).await?;
@@ -242,8 +249,8 @@ pub(crate) async fn compact(
         return Err(Status::FUTURE_REVISION);
     }
     context.request::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
-    // A follower answers before it has applied the compaction, so wait for that. Ignore a failure
-    // to wait: the compaction is already committed.
+    // Wait until this node has applied the compaction, because a follower acknowledges it earlier.
+    // If the wait fails, still report success: the compaction is committed.
     let _ = catch_up(&CallContext::new(&context.node, LAG_MAX)).await;
     Ok(CompactionResponse { header: context.node.latest_header() })
 }

@@ -29,8 +29,8 @@ const TTL_MIN: i64 = 2;
 /// The longest TTL that the daemon accepts, in seconds: one year.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The most concurrent renewals of one keep-alive stream. Concurrent renewals share peer messages
-/// or disk syncs.
+/// The most lease renewals that one keep-alive stream has in progress. Running them concurrently
+/// lets the daemon combine their peer messages or disk syncs.
 const RENEWALS_MAX: usize = 256;
 
 pub(crate) async fn grant(
@@ -103,8 +103,8 @@ async fn renew(
     context: CallContext,
     LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    // Take the header before the renewal, so that a successful response never has a revision at
-    // which the lease was already gone.
+    // Take the response's revision before renewing the lease. If the renewal succeeds, the lease
+    // had not ended at that revision, whereas it might have at a later one.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
         Some(lease) => {

@@ -16,23 +16,25 @@ use crate::proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseH
 use crate::proto::{SortOrder, SortTarget, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-/// The TTL, in seconds, of the lease that is granted for a request without one, as in etcd.
+/// If a Lock or Campaign request names no lease, the gateway grants one with this TTL, in seconds,
+/// as etcd does.
 const TTL_DEFAULT: i64 = 60;
 
 /// One client's entry in the queue of a lock or an election: a key that is attached to its lease.
 #[derive(Debug, Clone)]
 pub(super) struct LockClaim {
     pub(super) key: Bytes,
-    /// The revision that created the key.
+    /// The revision that created `key`. The key with the lowest revision holds the lock.
     pub(super) revision: i64,
     pub(super) lease: i64,
-    /// Whether this call created the key. An older claim may already hold the lock.
+    /// Whether the current Lock or Campaign call created `key`. If not, an earlier call with the
+    /// same lease did, and may already hold the lock.
     pub(super) is_new: bool,
 }
 
 impl LockClaim {
-    /// Adds a claim to the queue `name`, or reuses the claim that `lease` already has there. Also
-    /// returns the response header of that transaction.
+    /// Joins the queue of the lock or election `name`, by creating the key `name/lease` unless it
+    /// exists. Returns that queue entry, and the response header of the transaction.
     pub(super) async fn make(
         context: &CallContext,
         name: &[u8],
@@ -63,9 +65,9 @@ impl LockClaim {
         Ok((claim, done.header))
     }
 
-    /// Waits until this claim is the first in the queue `name`. Returns the header of the read that
-    /// showed this, or `None` if the claim itself is gone by then. Dropping the future withdraws
-    /// the claim.
+    /// Waits until this entry is the first in the queue of the lock or election `name`, and so
+    /// holds the lock. Returns the header of the last read of the queue, or `None` if the entry's
+    /// key has been deleted. Dropping the future removes the entry from the queue.
     pub(super) async fn wait(
         &self,
         context: &CallContext,
@@ -94,7 +96,7 @@ impl LockClaim {
         }
     }
 
-    /// Replaces the value of the claim's key, if the claim still exists.
+    /// Sets the value of this lock or election key, unless the key has been deleted.
     pub(super) async fn publish(
         &self,
         context: &CallContext,
@@ -103,7 +105,7 @@ impl LockClaim {
         self.guarded(context, self.put(value), None).await
     }
 
-    /// Deletes the claim's key, if the claim still exists.
+    /// Leaves the queue of the lock or election by deleting this entry's key, if it still exists.
     pub(super) async fn withdraw(&self, context: &CallContext) -> Result<TxnResponse, Status> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let delete =
@@ -117,8 +119,8 @@ impl LockClaim {
         RequestOp { request_put: Some(put.into()), ..RequestOp::default() }
     }
 
-    /// Runs `then` if the key's create revision is the claim's revision, and `otherwise` if it is
-    /// not.
+    /// Runs a transaction that executes `then` if this lock or election key still has the create
+    /// revision `self.revision`. If not, the transaction executes `otherwise`.
     async fn guarded(
         &self,
         context: &CallContext,
@@ -137,24 +139,27 @@ impl LockClaim {
     }
 }
 
-/// Withdraws a claim when dropped, so that a cancelled call leaves no entry in the queue.
+/// When dropped, deletes a client's key from the queue of a lock or election, so that a cancelled
+/// call does not stay in the queue.
 struct LockClaimGuard(Option<(CallContext, LockClaim)>);
 
 impl Drop for LockClaimGuard {
     fn drop(&mut self) {
-        // Keep the claim if the gateway's port is closing: the client will request the same claim
-        // from another member.
+        // If the gateway's port is closing, leave the client's key in the lock's queue. The client
+        // will repeat its call on another member, and so keeps its place.
         let Some((context, claim)) =
             self.0.take().filter(|(context, _)| !context.node.stopping.is_cancelled())
         else {
             return;
         };
-        // If the withdrawal fails, the claim still expires with its lease.
+        // Remove the client's key from the lock's queue. If that fails, the key still expires with
+        // its lease.
         tokio::spawn(async move { claim.withdraw(&context).await });
     }
 }
 
-/// Builds the request that reads the oldest claim in the queue `name`.
+/// Builds the request that reads the oldest key in the queue of the lock or election `name`. That
+/// key belongs to the holder or leader.
 pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     RangeRequest {
         key: [name, b"/"].concat().into(),
@@ -166,8 +171,8 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     }
 }
 
-/// Waits for the first change in `span` after the read that has the header `read`. Returns the
-/// revision of that change, or 0 if the history since the read was compacted.
+/// Waits until a key in `span` changes after the revision in the response header `read`. Returns
+/// the revision of the change, or 0 if the history to be watched has been compacted.
 pub(super) async fn next_change(
     context: &CallContext,
     span: Span,
@@ -193,8 +198,9 @@ fn revision_of(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, |header| header.revision)
 }
 
-/// Replaces an error's code with Unknown, because etcd's lock and election services pass on only
-/// the text of an error. Transient errors and the gateway's own errors keep their codes.
+/// Sets an error's gRPC code to Unknown, to match etcd, whose lock and election services return
+/// only the text of an error. Transient errors, and errors that etcd does not have, keep their
+/// codes.
 pub(super) fn without_code(status: Status) -> Status {
     let is_transient = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
     if is_transient || !status.message.starts_with("etcdserver: ") {

@@ -21,7 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Fails if the gateway's Unix user may neither read nor write any key. The error gives the cause
 /// and the fix.
 pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
-    // The daemon denies a query about a token only to a Unix user who may use no key.
+    // Test the permission by having the daemon verify an empty token. The daemon denies this query
+    // only if the gateway's Unix user may use no key at all.
     let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
     let advice = outcome.err().and_then(|error| advice_on_denial(&error));
     advice.map_or(Ok(()), |advice| Err(format!("the gateway's user may use no key: {advice}")))
@@ -43,10 +44,11 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
     }
 }
 
-/// Warns if every local user can act as an administrator through the gateway. Call this if the port
-/// is on loopback and needs no client certificate.
+/// Logs a warning if every local user can act as an administrator through the gateway. The caller
+/// must have checked that the gateway listens on loopback, and requires no client certificate.
 pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
-    // Only an administrator may list the roles, so a denial shows that the Unix user is restricted.
+    // Clients are restricted if etcd's authentication is enabled, or if the gateway's Unix user is
+    // no administrator. Listing the roles tests both, because only an administrator may do that.
     let is_restricted =
         match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
             Ok(facts) => facts.enabled,

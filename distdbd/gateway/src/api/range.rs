@@ -47,7 +47,8 @@ fn sorts_afterwards(request: &RangeRequest) -> bool {
         && [by_creation, [request.min_mod_revision, request.max_mod_revision]] == [[0; 2]; 2]
 }
 
-/// Builds the response, without a header, from the complete result of the scan from [`scan_of`].
+/// Finishes the response to a range request, except for its header. `found` must hold all pages of
+/// the scan that [`scan_of`] has built for `request`.
 pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> RangeResponse {
     if sorts_afterwards(request) {
         found.kvs.sort_by(|one, other| match request.sort_target {

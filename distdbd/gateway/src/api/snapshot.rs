@@ -54,8 +54,8 @@ pub(crate) async fn snapshot(
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
     let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
-    // `remaining_bytes` is only a lower bound, because the total is unknown. It must be above 0
-    // until the last message, since clients stop reading at 0.
+    // The snapshot's total size is unknown, so `remaining_bytes` is only a lower bound. It must
+    // stay above 0 until the last message, because clients stop reading at 0.
     let response = |blob: &[u8], remaining_bytes: usize| SnapshotResponse {
         header: header.clone(),
         remaining_bytes: remaining_bytes as u64,
@@ -79,7 +79,8 @@ pub(crate) async fn snapshot(
     let mut hash = hasher.finish().await?;
     hash.update(padding);
     if is_current {
-        // Ignore a failure: this request only resets the reported age of the last backup.
+        // Tell the daemon that the backup is complete. Ignore a failure: the daemon uses this only
+        // to report the age of the last backup.
         let context = CallContext::new(&context.node, MAJORITY_TIME_MAX);
         let _ = context.request::<BackedUp>(Request::BackupDone).await;
     }
@@ -141,7 +142,8 @@ impl BackupChunkReader<'_> {
     }
 
     async fn fetch(&mut self, call: Call) -> Result<BackupPiece, Status> {
-        // Ignore a write error: the daemon may have sent an error line that explains it.
+        // Ignore a write error, and read on: the daemon may have sent the reason before it closed
+        // the connection.
         let _ = self.writer.write_all(&self.config.encode(&call)).await;
         let hangs = |_| Status::own(Code::DeadlineExceeded, "the daemon is not responding");
         let line = timeout(PIECE_TIME_MAX, self.lines.next()).await.map_err(hangs)?;

@@ -19,8 +19,8 @@ use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, P
 use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-/// A transaction, including its nested ones, may have this many times `--max-txn-ops` operations in
-/// all. Up to `STEPS_MAX` are always allowed.
+/// Limits the operations in all branches of a transaction, including nested ones. The limit is this
+/// factor times `--max-txn-ops`, but at least `STEPS_MAX`.
 const FULL_BRANCHES_MAX: usize = 4;
 
 /// The first cluster version in which a transaction may have more than [`STEPS_MAX`] steps.
@@ -57,8 +57,8 @@ fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Statu
     if count > FULL_BRANCHES_MAX * node.settings.txn_ops_max {
         return Err(Status::TOO_MANY_OPS);
     }
-    // The request has passed validation, so `check` can fail only because of the transaction's
-    // size.
+    // Find the size limit that the transaction exceeds, if any, for the error message. Everything
+    // but the size is already validated, so `check` can't fail for another reason.
     let limit = if transaction.check().is_err() {
         format!(
             "{STEPS_MAX} comparisons and as many operations, or {PLAIN_STEPS_MAX} operations \
@@ -85,8 +85,8 @@ fn step_of(op: &RequestOp) -> Result<Step, Status> {
     match TxnOperation::of(op)? {
         TxnOperation::Range(request) => {
             let mut scan = range::scan_of(request)?;
-            // In a transaction, etcd reports a negative revision as compacted. Revision 0 gets the
-            // same error from the daemon.
+            // In a transaction, etcd fails a read at a negative revision as compacted. To get that
+            // error from the daemon, read at revision 0.
             scan.revision = scan.revision.or((request.revision < 0).then_some(0));
             Ok(Step::Scan(scan))
         }
@@ -118,9 +118,9 @@ fn comparison_of(compare: &Compare) -> Result<Comparison, Status> {
         }
         _ => return Err(unknown("target")),
     };
-    // The daemon compares unsigned numbers, so translate a negative operand: every value is
-    // greater, and none is less. For equality, the cast gives a number that no version or revision
-    // has.
+    // etcd allows a negative operand, but the daemon compares unsigned numbers. So "greater than a
+    // negative number" becomes `>= 0` (always true), and "less than" becomes `< 0` (always false).
+    // For equality, the cast gives a number too large for any version or revision.
     let (relation, number) = match (relation, number.unwrap_or(0)) {
         (Relation::Greater, ..0) => (Relation::AtLeast, 0),
         (Relation::Less, ..0) => (Relation::Less, 0),
@@ -141,8 +141,9 @@ fn has_written(result: &StepDone) -> bool {
 /// Converts the results of a transaction's steps to etcd's responses, in the order of the steps.
 struct TxnResponseConverter<'a> {
     reader: PagedRangeReader<'a>,
-    /// The revision for the header of the next operation's response: the revision before the
-    /// transaction, until an operation has written, and then `last`.
+    /// The revision to put in the header of the next operation's response. It starts as the store's
+    /// revision before the transaction. From the first write on, it is `last`, the revision after
+    /// the transaction.
     revision: u64,
     last: u64,
 }

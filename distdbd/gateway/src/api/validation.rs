@@ -12,8 +12,8 @@ use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, Reques
 use crate::proto::{SortOrder, SortTarget};
 use crate::status::{Code, Status};
 
-/// The approximate size of the log entry that etcd wraps around a request. etcd counts it towards
-/// its size limit, so the gateway does, too.
+/// The approximate number of bytes that etcd adds to a request to make a Raft log entry. etcd
+/// counts these bytes towards its request size limit, so the gateway does, too.
 const ENVELOPE_BYTES: usize = 17;
 
 /// A reference to the one operation that a [`RequestOp`] holds.
@@ -58,8 +58,9 @@ impl<'a> TxnOperation<'a> {
     }
 }
 
-/// Validates a transaction and its nested ones. `ops_max` limits the number of comparisons, and of
-/// operations in each branch. A nested transaction may use what its parent leaves of that limit.
+/// Validates a transaction and its nested transactions. The comparisons, the success branch and the
+/// failure branch may each have `ops_max` entries. For a nested transaction, the limit is reduced
+/// by the length of the longest of its parent's three lists.
 pub(super) fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Status> {
     check_level(txn, ops_max, 1)?;
     TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
@@ -99,8 +100,9 @@ struct TxnBranchWriteSet<'a> {
 }
 
 impl<'a> TxnBranchWriteSet<'a> {
-    /// Collects the writes of a branch. Fails if a key is put twice, or both put and deleted. As in
-    /// etcd, a nested put is not compared with the deletions of later nested transactions.
+    /// Collects the writes of a transaction's branch. Fails if a key is put twice, or both put and
+    /// deleted. As in etcd, there is one exception: a nested transaction may put a key that a later
+    /// nested transaction deletes.
     fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {
         let ops = branch.iter().map(TxnOperation::of).collect::<Result<Vec<_>, _>>()?;
         let mut writes = Self::default();
@@ -109,8 +111,9 @@ impl<'a> TxnBranchWriteSet<'a> {
                 writes.put(&put.key)?;
             }
         }
-        // Visit nested transactions in reverse, so that each deletion can look up the conflicting
-        // puts in a sorted set. Comparing all pairs would take quadratic time.
+        // A nested transaction must not delete a key that a later one puts. Visit them in reverse,
+        // so that the later puts are already in a sorted set. Comparing all pairs would take
+        // quadratic time.
         for op in ops.iter().rev() {
             let TxnOperation::Txn(inner) = op else { continue };
             let success = Self::of(&inner.success)?;
@@ -137,8 +140,8 @@ impl<'a> TxnBranchWriteSet<'a> {
     fn delete(&mut self, delete: &'a DeleteRangeRequest) -> Result<(), Status> {
         let start = &delete.key[..];
         let end = &delete.range_end[..];
-        // In this check, etcd compares with `range_end` literally, even if it is the zero byte that
-        // elsewhere means an unbounded range.
+        // Test whether the deleted range contains a key that is also put. A `range_end` of one zero
+        // byte usually means "no end", but etcd takes it literally in this test.
         let covers = |key: &&[u8]| if end.is_empty() { *key == start } else { *key < end };
         let is_put = self.puts.range(start..).next().is_some_and(covers);
         self.deletes.push(delete);

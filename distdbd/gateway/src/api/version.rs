@@ -14,7 +14,8 @@ pub(crate) struct EtcdVersion {
 }
 
 impl EtcdVersion {
-    /// The patch version matters: Kubernetes trusts progress requests only from etcd 3.5.13 on.
+    /// The gateway's versions when it presents itself as etcd 3.5. The patch number must be at
+    /// least 13, or Kubernetes does not trust watch progress requests.
     const V3_5: Self = Self { server: "3.5.30", cluster: "3.5.0", storage: None };
     pub(crate) const V3_6: Self =
         Self { server: "3.6.14", cluster: "3.6.0", storage: Some("3.6.0") };

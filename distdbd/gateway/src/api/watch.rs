@@ -50,8 +50,8 @@ use crate::wire::response::ResponseSink;
 /// The watch id in a response that concerns no single watch.
 const NO_ID: i64 = -1;
 
-/// The delay before a paused watcher subscribes again, and before the daemon is queried again for
-/// an unanswered progress request.
+/// The delay before a watch stream retries: it subscribes its paused watches again, and asks the
+/// daemon again for their progress if the client is waiting for that.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a client's progress request waits for the watchers to catch up. etcd does not wait: it
@@ -61,8 +61,8 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The most unanswered progress requests of one stream. Further ones get no response of their own.
 const PROGRESS_REQUESTS_MAX: usize = 64;
 
-/// The most create requests that are pipelined to the daemon. A request above `CREATE_BYTES_MAX` is
-/// not pipelined: it waits until the earlier ones are answered.
+/// The most requests to create a watch that one stream has in flight to the daemon. A request
+/// longer than `CREATE_BYTES_MAX` waits until the earlier ones are answered.
 const CREATES_MAX: usize = 64;
 const CREATE_BYTES_MAX: usize = 1024;
 
@@ -118,7 +118,8 @@ struct WatchStream {
     paused: BTreeSet<i64>,
     /// The watches whose create requests are not answered yet, oldest first.
     creating: VecDeque<PendingWatch>,
-    /// The client's requests that must wait until all in `creating` are answered.
+    /// The client's requests that are postponed until all earlier requests to create a watch have
+    /// been answered.
     deferred_requests: VecDeque<WatchRequest>,
     /// Where the search for a free watch id begins, if the client lets the server choose.
     next_id: i64,
@@ -130,9 +131,11 @@ struct WatchStream {
 struct PendingWatch {
     id: i64,
     request: WatchCreateRequest,
-    /// The value that the stream's `next_id` gets if this watch is created successfully.
+    /// The stream's next automatic watch id. It takes effect only if this watch is created
+    /// successfully.
     next_id: i64,
-    /// The latest revision that the client could have seen when it sent the create request.
+    /// The latest revision that the client could have seen when it requested this watch. The
+    /// response that confirms the watch must not report an older revision.
     known_revision: u64,
 }
 
@@ -140,10 +143,11 @@ struct PendingWatch {
 #[derive(Debug)]
 struct PendingProgressRequests {
     count: usize,
-    /// The lowest revision that the response may report.
+    /// The lowest revision that the answer to the client's watch progress request may report.
     revision: u64,
     deadline: Instant,
-    /// The feeds that have reached `revision`, each with the revision that it has reported.
+    /// The connections to the daemon whose watches have caught up to `revision`, each with the
+    /// revision that the daemon has reported on it.
     reached: BTreeMap<WatchFeedId, u64>,
 }
 
@@ -193,8 +197,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Cancels all pipelined create requests except the first, and queues them to be sent again one
-    /// at a time.
+    /// Cancels all unanswered requests to create a watch except the oldest, and queues them to be
+    /// sent to the daemon again, one at a time. This keeps the responses to the client in order.
     fn requeue_later_creates(&mut self) {
         for PendingWatch { id, request, .. } in self.creating.split_off(1).into_iter().rev() {
             self.remove(id);
@@ -204,13 +208,14 @@ impl WatchStream {
         }
     }
 
-    /// The number of unanswered create requests before that of watch `id`; `None` if the watch's
-    /// own create request is not pending.
+    /// The number of watches that are ahead of watch `id` in waiting for the daemon to confirm
+    /// their creation; `None` if watch `id` is not waiting for that.
     fn creates_before(&self, id: i64) -> Option<usize> {
         self.creating.iter().position(|pending| pending.id == id)
     }
 
-    /// Handles one request of the client. All earlier create requests must already be answered.
+    /// Handles a client's request to create a watch, to cancel one, or to report progress. All
+    /// earlier requests to create a watch must already be answered.
     fn serve(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(create) = request.create_request {
             match self.admit(create) {
@@ -237,8 +242,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Adds a watcher for a create request, and returns its id. An error is the `cancel_reason` to
-    /// send to the client.
+    /// Adds the watch that `request` describes to this stream, and returns its id. The daemon is
+    /// not contacted yet. An error is the `cancel_reason` to send to the client.
     fn admit(&mut self, request: WatchCreateRequest) -> Result<i64, String> {
         if request.progress_notify {
             self.feeds.inbox.want_ticks();
@@ -263,8 +268,8 @@ impl WatchStream {
     }
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
-        // As in etcd, the user's permissions are checked only when the watch is created, not when
-        // it resumes.
+        // Have the daemon check the etcd user's permissions only for a new watch, as etcd does. A
+        // paused watch resumes without that check.
         let is_new = self.creates_before(id).is_some();
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let request = Request::WatchRange(watcher.request());
@@ -310,8 +315,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Handles the next update in the inbox. `has_capacity` is false if the client has stalled, so
-    /// that no further events may be sent.
+    /// Handles the next queued update from the daemon for this stream's watches. `has_capacity` is
+    /// false if the client has stopped reading; a watch that gets events is then paused.
     async fn on_update(&mut self, has_capacity: bool) -> Result<(), Status> {
         let Some((request_id, update)) = self.feeds.inbox.pop() else { return Ok(()) };
         match (update, self.feeds.watch_of(request_id)) {
@@ -342,8 +347,8 @@ impl WatchStream {
         self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision, &self.node));
     }
 
-    /// Answers the create request of watch `id`, if it is the oldest unanswered one. Returns the
-    /// revision in the response, or `None` if nothing was sent.
+    /// Tells the client that watch `id` was created, if it is the oldest watch that awaits this
+    /// response. Returns the revision in the response, or `None` if nothing was sent.
     fn confirm(&mut self, id: i64, revision: u64) -> Option<u64> {
         self.creating.front().filter(|pending| pending.id == id)?;
         let creating = self.creating.pop_front()?;
@@ -372,7 +377,8 @@ impl WatchStream {
             .await
     }
 
-    /// Handles a subscription that the daemon has refused or ended. An error ends the whole stream.
+    /// Handles the `failure` with which the daemon has refused or ended watch `id`. If this returns
+    /// an error, the client's whole stream ends, with all its watches.
     fn on_ended(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         let code = failure.code;
         let floor = failure.floor;
@@ -415,15 +421,17 @@ impl WatchStream {
             self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
         }
         self.on_progress(request_id, progress, has_capacity);
-        // Some watch on the feed is catching up, perhaps one of another stream. Request the
-        // progress of this stream's subscriptions alone.
+        // The daemon reports the progress of the slowest watch on the connection, and that watch is
+        // behind. It may belong to another stream, so request a report for only this stream's
+        // watches.
         if progress.revision < progress.latest {
             self.feeds.request_progress();
         }
     }
 
-    /// Handles a feed's progress report. It advances the positions of watchers without events, so
-    /// that they can resume later, and sends the progress notifications that are due.
+    /// Handles the daemon's report that the watches on one connection have received all changes up
+    /// to a revision. Each watch records that revision, so that it can later resume from there even
+    /// if it had no events. Progress notifications that are due are sent to the client.
     fn on_progress(
         &mut self,
         request_id: WatchFeedRequestId,
@@ -434,8 +442,8 @@ impl WatchStream {
         let latest = progress.latest;
         self.node.note_revision(latest);
         self.feeds.on_answered(request_id);
-        // Report progress only if no watcher is catching up. Otherwise the other watchers have
-        // already sent events beyond `revision`.
+        // Notify the client of progress only if all watches are up to date. While one is catching
+        // up, `revision` is that watch's, and the others may already have sent later events.
         let may_report = has_capacity && revision == latest;
         for id in self.feeds.watches_before(request_id) {
             let Some(watcher) = self.watchers.get_mut(id).filter(|watcher| watcher.is_running())
@@ -457,7 +465,9 @@ impl WatchStream {
         }
     }
 
-    /// Answers the client's progress requests, if all feeds have reported and no watcher is behind.
+    /// Answers the client's pending watch progress requests, once the daemon has reported progress
+    /// on each connection that this stream uses, and all watches have reached the lowest reported
+    /// revision.
     fn answer_progress(&mut self) {
         let Some(PendingProgressRequests { count, reached, .. }) = &self.pending_progress else {
             return;
@@ -474,8 +484,9 @@ impl WatchStream {
                 self.sink.push(&response);
             }
         } else if self.feeds.ids().count() > 1 {
-            // The feeds are at different revisions, so no single revision is right for the stream.
-            // Report the progress of each watcher separately.
+            // The stream's watches use several connections to the daemon, and those are at
+            // different revisions. No single revision is right for all, so report each watch's
+            // progress separately.
             let future = self.node.revision() + 1;
             for watcher in self.watchers.values_mut().filter(|watcher| !watcher.is_past(future)) {
                 watcher.report_progress(&self.node, &mut self.sink);

@@ -24,16 +24,16 @@ pub(super) struct MigratedEtcdAccounts {
     pub(super) notices: Vec<String>,
 }
 
-/// Copies the users and roles that `client` may see. `login` is the name and password with which
-/// `client` has logged in; that user keeps the password.
+/// Copies the etcd users and roles that `client` may see. `login` is the name and password with
+/// which `client` has logged in. etcd reveals no passwords, so this is the only one that is copied.
 pub(super) async fn copy(
     client: &Client,
     login: Option<(&str, &str)>,
 ) -> Result<MigratedEtcdAccounts> {
     let mut copied = MigratedEtcdAccounts::default();
     let is_enabled = is_enabled(client).await?;
-    // Keep the login's password only if etcd has verified it, which it does only with
-    // authentication enabled.
+    // Copy the password in `login` only if etcd has authentication enabled. Otherwise etcd has not
+    // verified that password.
     let login = login.filter(|_| is_enabled);
     let (mut users, roles) = copied.names(client, login.map(|(name, _)| name)).await?;
     for role in &roles {

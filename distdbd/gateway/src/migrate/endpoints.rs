@@ -96,7 +96,8 @@ impl EndpointArgs {
                 }
             };
         ensure!(!status.is_learner, "it is a learner");
-        // Accept the last endpoint even without a leader: an election may finish in time.
+        // Skip an etcd member without a leader, unless it is the last one to try: its election may
+        // still finish before our reads time out.
         let is_last = self.from.last().is_some_and(|last| last == url);
         ensure!(status.leader != 0 || is_last, "it has no leader");
         Ok(client)

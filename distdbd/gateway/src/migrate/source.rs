@@ -22,8 +22,9 @@ use crate::proto::{
     LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
 };
 
-/// The target size of a page of keys. Pages are large because etcd counts the whole rest of the
-/// range for each page. `PAGE_KEYS` is the fewest and the most keys to request.
+/// The target size of each page of keys that is read from etcd. Pages are large because, for each
+/// page, etcd counts all remaining keys of the range. `PAGE_KEYS` is the minimum and maximum number
+/// of keys to request per page.
 const PAGE_BYTES: usize = 16 * 1024 * 1024;
 const PAGE_KEYS: (usize, usize) = (16, 10_000);
 
@@ -43,7 +44,8 @@ const SHOWN_BYTES_MAX: usize = 256;
 pub(super) struct EtcdContents {
     pub(super) builder: Builder,
     pub(super) revision: i64,
-    /// etcd's revision after everything was read.
+    /// etcd's current revision when the copy was finished. If it exceeds `revision`, etcd has
+    /// received writes that the copy lacks.
     pub(super) latest: i64,
     pub(super) keys: usize,
     pub(super) leases: usize,

@@ -32,16 +32,16 @@ const CALLS_MAX: usize = 64;
 /// line, even if every byte must be escaped.
 pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
-/// Calls share a batch only if their timeouts differ by less than this. The batch uses the longest
-/// of their timeouts.
+/// Concurrent calls are batched into one request to the daemon only if their timeouts differ by
+/// less than this. The request gets the longest of those timeouts.
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
-/// What all calls of a batch have in common: their timeout in units of `TIMEOUT_STEP`, and their
-/// etcd user.
+/// Calls are batched into one request only if they agree in this key: their timeout, in units of
+/// `TIMEOUT_STEP`, and their etcd user.
 type CallBatchGroupKey = (u128, Option<EtcdUser>);
 
-/// The batches that are still collecting calls. Each is sent once the runtime has run the tasks
-/// that were ready when the batch began.
+/// The batches of puts or reads that are still collecting calls, each to be sent to the daemon as
+/// one request. A batch is sent once tokio has run all tasks that were ready when the batch began.
 #[derive(Debug)]
 pub(crate) struct PendingBatches<P: BatchableCall>(
     Mutex<BTreeMap<CallBatchGroupKey, CallBatch<P>>>,
@@ -54,11 +54,12 @@ struct CallBatch<P: BatchableCall> {
     timeout: Duration,
 }
 
-/// One call's result from a batch. `None` means that nothing was applied, and that the call must
-/// send its own request.
+/// The result of one call that was batched with others. `None` means that the call was not
+/// executed, and must send its own request to the daemon.
 type BatchedCallOutcome<P> = Option<Result<<P as BatchableCall>::Done, Error>>;
 
-/// The part that one call contributes to a batch: a put or a read.
+/// A put or a single-key read that can share one request to the daemon with those of concurrent
+/// calls.
 pub(crate) trait BatchableCall: Sized + Send + 'static {
     type Done: std::fmt::Debug + Send;
 
@@ -89,7 +90,8 @@ impl<P: BatchableCall> PendingBatches<P> {
     }
 }
 
-/// Adds a call's part to the next batch, and waits for its result.
+/// Adds a put or read, `part`, to the next batch for the daemon, and waits for its result. Returns
+/// `None` if the caller must send its own request instead.
 pub(crate) async fn join<P: BatchableCall>(
     context: &CallContext,
     part: P,
@@ -108,8 +110,8 @@ fn add<P: BatchableCall>(
     let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
     let mut batches = P::batches(&context.node).lock();
     let batch = batches.entry((step, context.caller.user())).or_insert_with_key(|group| {
-        // A new task runs after the tasks that are already ready, so their calls can join the
-        // batch.
+        // Start a new batch, and spawn the task that sends it. Tokio first runs the tasks that are
+        // already ready, so their calls can still join the batch.
         tokio::spawn(end_round::<P>(context.clone(), group.clone()));
         CallBatch::default()
     });
@@ -157,8 +159,9 @@ impl<P: BatchableCall> CallBatch<P> {
     }
 }
 
-/// Whether a batch's error is the result of all its calls. It is if the batch may have been
-/// applied, or if no call would succeed alone. Otherwise each call sends its own request.
+/// Whether the error of a batched request is final for every call in the batch. That is so if the
+/// batch may have been applied, or if each call would also fail alone. If not, each call is retried
+/// in its own request.
 fn concerns_all(error: &Error) -> bool {
     use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version};
     let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version];

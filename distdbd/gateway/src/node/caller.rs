@@ -13,7 +13,8 @@ use common::ops::request::Request;
 
 #[derive(Debug, Clone)]
 pub(crate) enum CallPrincipal {
-    /// The gateway itself. Only distdb's access rules limit it, not etcd's permissions.
+    /// The gateway itself, rather than one of its clients. Its requests are subject to distdb's
+    /// access rules, but not to the permissions of any etcd user.
     Gateway,
     Anonymous(IpAddr),
     Known(Arc<ClientIdentity>),
@@ -27,8 +28,8 @@ pub(crate) struct ClientIdentity {
 }
 
 impl CallPrincipal {
-    /// Returns the etcd user to name in a request; `None` for the gateway itself. Calling this
-    /// counts as a use of the client's token, which delays its expiry.
+    /// Returns the etcd user whose permissions the daemon must check; `None` for the gateway's own
+    /// requests. Each call also restarts the idle time after which the client's token expires.
     pub(crate) fn user(&self) -> Option<EtcdUser> {
         match self {
             Self::Gateway => None,
@@ -40,9 +41,11 @@ impl CallPrincipal {
         }
     }
 
-    /// Adds the client's etcd user to a request about keys, leases or users. The daemon refuses the
-    /// request if it can't check that user. Requests about the cluster stay unchanged: the gateway
-    /// checks those through the `MethodAuthRequirement` of their method.
+    /// Adds the client's etcd user to a request about keys, leases or users, so that the daemon
+    /// checks that user's permissions. A daemon that can't do so refuses the request.
+    ///
+    /// Requests about the cluster are returned unchanged. The gateway has already authorized them,
+    /// with the `MethodAuthRequirement` of their etcd method.
     pub(crate) fn wrap(&self, request: Request) -> Request {
         match self.user() {
             Some(user) if request.takes_consensus() || request.view().only().is_some() => {

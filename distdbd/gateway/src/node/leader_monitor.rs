@@ -13,9 +13,9 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 
 /// For this long after the leader is lost, new calls wait for the next leader instead of failing.
 ///
-/// A node notices a leader's crash at once, so that leader's clients arrive here during the
-/// election, and a refusal would end their watches. etcd has no such gap, because its members still
-/// believe in the old leader at that point.
+/// When the leader crashes, its clients reconnect to other members during the election. Refusing
+/// them would end their watches. etcd needs no such wait: its members notice the crash later, and
+/// so still accept those clients.
 const FAILOVER_GRACE: Duration = Duration::from_millis(500);
 
 /// If the daemon's last status is older than this, a new call that requires a leader waits for a
@@ -73,8 +73,9 @@ impl LeaderMonitor {
         (self.presence() == LeaderPresence::Known).then_some(()).ok_or(Status::NO_LEADER)
     }
 
-    /// Waits until the daemon's status is recent, and then for the end of an election that has just
-    /// begun. Both waits have a time limit.
+    /// Waits until it is clear whether the node has a leader. This polls the daemon if its last
+    /// status is old, and then waits briefly for the result of an election that has just begun.
+    /// Both waits have a time limit.
     async fn settled(&self) {
         let mut polls = self.polled_at.subscribe();
         let mut changes = self.presence.subscribe();
@@ -88,7 +89,8 @@ impl LeaderMonitor {
         }
     }
 
-    /// Waits until the leader has been missing for so long that streams which require one must end.
+    /// Waits until the node has had no Raft leader for `ELECTION_MAX`. Streams whose clients
+    /// require a leader must then end.
     pub(crate) async fn lost(&self) {
         let _ =
             self.presence.subscribe().wait_for(|presence| *presence == LeaderPresence::Lost).await;

@@ -8,10 +8,11 @@ use common::ops::span::Span;
 use common::ops::transaction::{Step, Transaction};
 use common::sizes::KEY_BYTES_MAX;
 
-/// The last cluster version without binary keys.
+/// The last cluster version in which all keys must be UTF-8 text.
 pub(super) const VERSION_MAX: u32 = 2;
 
-/// Rewrites the ranges in a request as text ranges. Fails if the request stores a binary key.
+/// Converts the bounds of a request's key ranges from bytes to UTF-8 text, for a cluster without
+/// binary keys. Fails if the request would store a binary key.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no ranges")]
 pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
     match &mut request {
@@ -45,7 +46,8 @@ fn transaction(all: &mut Transaction) {
     }
 }
 
-/// Returns a span with text bounds that contains the same text keys as `span`.
+/// Converts the bounds of a key range from bytes to UTF-8 text, for a cluster without binary keys.
+/// The result contains exactly the UTF-8 keys that `span` contains.
 pub(super) fn span(span: &Span) -> Span {
     let (start, end) = match span.bounds() {
         Ok(bounds) => bounds,
@@ -58,8 +60,8 @@ pub(super) fn span(span: &Span) -> Span {
     }
 }
 
-/// Converts a bound in bytes to a text that has the same text keys below it. Returns `None` if
-/// every text key is below `bound`.
+/// Converts a key range's `bound` from bytes to UTF-8 text. A UTF-8 key sorts before the result
+/// exactly if it sorts before `bound`. Returns `None` if all UTF-8 keys sort before `bound`.
 fn text_from(bound: &[u8]) -> Option<String> {
     // Truncate the bound to one byte more than the longest key. The remaining bytes can't change
     // how the bound compares with any key.
@@ -77,7 +79,8 @@ fn text_from(bound: &[u8]) -> Option<String> {
 /// Returns the smallest character whose UTF-8 encoding is greater than `bytes`. A binary search
 /// works because UTF-8 preserves the order of characters.
 fn first_letter_above(bytes: &[u8]) -> Option<char> {
-    // Surrogate code points are not characters, so map them to the first character after them.
+    // Search all code points. Surrogates (U+D800 to U+DFFF) are no valid `char`, so treat them as
+    // U+E000, which keeps the order.
     let letter = |number| char::from_u32(number).unwrap_or('\u{e000}');
     let mut low = 0;
     let mut high = u32::from(char::MAX) + 1;

@@ -34,11 +34,12 @@ use crate::proto::Event;
 /// limit lets the daemon still read other requests, such as cancellations.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
 
-/// A feed with this many open requests takes no further stream, so that its current streams can add
-/// subscriptions.
+/// A shared watch connection with this many open requests is not offered to further client streams.
+/// That leaves room for its current streams to add watches.
 const SHARED_MAX: usize = 128;
 
-/// After reading this many bytes, a feed yields, so that the streams can send the events.
+/// After reading this many bytes of watch events from the daemon, the reading task yields, so that
+/// other tasks can send the events to the clients.
 const SLICE_BYTES: usize = 64 * 1024;
 
 /// The request id of every `cancel`. They share one id, because their answers are ignored.
@@ -58,7 +59,8 @@ impl WatchFeedPool {
         Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
     }
 
-    /// Returns a feed that is shared with other streams. Opens one if all shared feeds are full.
+    /// Returns a watch connection to the daemon that several client streams share. Opens a new one
+    /// if all shared connections are full.
     pub(crate) fn join(&self) -> Result<Arc<WatchFeed>, Error> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = shared.iter().rev().filter_map(Weak::upgrade);
@@ -69,7 +71,7 @@ impl WatchFeedPool {
         self.open().inspect(|feed| shared.push(Arc::downgrade(feed)))
     }
 
-    /// Opens a new feed, which the pool does not offer to other streams.
+    /// Opens a new watch connection to the daemon, without offering it to other client streams.
     pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
         let (lines, writer) = NodeLineReader::open(&self.config, &mut 0)?;
         let id = WatchFeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
@@ -93,7 +95,7 @@ pub(crate) struct WatchFeed {
 }
 
 impl WatchFeed {
-    /// Whether the feed is still connected, and can take another subscription.
+    /// Whether this connection to the daemon is still open, and has room for another watch.
     pub(crate) fn has_space(&self) -> bool {
         self.has_fewer_than(REQUESTS_MAX)
     }
@@ -103,7 +105,8 @@ impl WatchFeed {
         state.end.is_none() && state.routes.len() < requests
     }
 
-    /// Sends a `watch_range` or `progress` request. The daemon's replies are delivered to `inbox`.
+    /// Sends a `watch_range` or `progress` request on this connection to the daemon. The replies
+    /// are queued in `inbox`, which belongs to the client's watch stream.
     pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> WatchFeedRequestId {
         let route = if request.is_watch() {
             WatchReplyDestination::Subscription
@@ -113,7 +116,8 @@ impl WatchFeed {
         self.router.submit(&mut self.router.state(), request, route(Arc::clone(inbox)))
     }
 
-    /// Cancels the subscription `id`, unless it has already ended. Its further lines are ignored.
+    /// Cancels the watch with the request id `id` at the daemon, unless it has already ended. Any
+    /// further messages for that watch are ignored.
     pub(crate) fn cancel(&self, id: u64) {
         self.router.cancel(&mut self.router.state(), id);
     }
@@ -135,11 +139,11 @@ struct WatchFeedRouter {
 
 #[derive(Debug, Default)]
 struct WatchFeedRouterState {
-    /// Where to deliver the replies to each open request, by request id.
+    /// For each open request to the daemon, by request id: which watch stream gets its replies.
     routes: BTreeMap<u64, WatchReplyDestination>,
     last_id: u64,
-    /// The encoded requests that are not written yet. This is bounded: each open request adds at
-    /// most its own line and a `cancel`.
+    /// The encoded requests that are not yet written to the daemon's socket. The size is bounded:
+    /// open requests are limited, and each adds at most itself and one `cancel`.
     unsent: Vec<u8>,
     /// Why the connection has ended; `None` while it is open.
     end: Option<Failure>,
@@ -173,19 +177,21 @@ impl WatchFeedRouter {
         state.end = Some(failure);
     }
 
-    /// Delivers the daemon's lines until the connection ends. Returns the failure to report to the
-    /// streams: `SlowConsumer` makes them subscribe again, and `ShuttingDown` ends them.
+    /// Forwards the daemon's messages to the clients' watch streams until the connection ends.
+    /// Returns the failure to report to those streams. With `SlowConsumer` they subscribe again on
+    /// another connection; with `ShuttingDown` they end.
     async fn read(&self, mut lines: NodeLineReader) -> Failure {
         // If the connection ends before any reply, the daemon has refused it, and would refuse a
-        // new one, too.
+        // new one, too. So start with the code that ends the watches instead of retrying them.
         let mut code = ErrorCode::ShuttingDown;
         let mut bytes = 0;
         let mut decoder = WatchFeedDecoder::default();
         while let Ok(line) = lines.next().await {
             let length = line.len();
             match decoder.decode(line).and_then(|message| self.on_message(message, length)) {
-                // After a reply, assume that a disconnect means that the gateway read too slowly.
-                // If the daemon has exited instead, subscribing again will fail.
+                // The daemon has accepted this connection. If it closes it later, assume that the
+                // gateway read too slowly, so that the watches subscribe again. If the daemon has
+                // exited instead, that attempt will fail.
                 Ok(true) => code = ErrorCode::SlowConsumer,
                 Ok(false) => {}
                 Err(error) => {
@@ -203,8 +209,8 @@ impl WatchFeedRouter {
         Failure::new(code, "the connection to the daemon has ended")
     }
 
-    /// Delivers a message whose line had `length` bytes. Returns whether the message is a reply to
-    /// a request, as opposed to an error about the connection.
+    /// Forwards a message from the daemon, `length` bytes long, to the watch stream that it is for.
+    /// Returns `false` if the message has no request id, and so is an error about the connection.
     fn on_message(&self, message: WatchFeedMessage, length: usize) -> serde_json::Result<bool> {
         let WatchFeedMessage { id, result, error, events, revision, more, end, resume } = message;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
@@ -321,8 +327,8 @@ impl WatchFeedRouter {
 
 impl WatchFeedRouterState {
     fn on_tick(&self, request_id: WatchFeedRequestId, progress: &Progressed) {
-        // While one watch is catching up, the feed's progress is too old for the others. Wake all
-        // streams, so that each requests the progress of its own subscriptions.
+        // The daemon reports the progress of the slowest watch on this connection. If that watch is
+        // behind, wake all client streams, so that each requests a report for its own watches.
         let wakes_all = progress.revision < progress.latest;
         let mut notified = BTreeSet::new();
         for route in self.routes.values() {

@@ -11,12 +11,13 @@ use tokio::sync::Notify;
 use crate::metrics::{GaugeIncrementGuard, QUEUED_BYTES};
 use crate::proto::Event;
 
-/// The most bytes of events that one stream may queue. Beyond that, its watches must catch up from
-/// the history. The daemon buffers as much for a watch.
+/// The most bytes of events that the gateway queues for one watch stream; the daemon has the same
+/// limit for each watch. Further events are dropped, and read again from the history later.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The limit for the queued events of all streams. Half of it is reserved for streams that are less
-/// than [`NEAR_BYTES`] behind.
+/// The most bytes of events that the gateway queues for all watch streams together. Half of this is
+/// reserved for streams with less than [`NEAR_BYTES`] queued, so that slow clients can't use it
+/// all.
 const ALL_BYTES_MAX: usize = 128 * 1024 * 1024;
 const NEAR_BYTES: usize = 256 * 1024;
 
@@ -24,7 +25,8 @@ const NEAR_BYTES: usize = 256 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WatchFeedId(pub(super) u64);
 
-/// Identifies a request on a feed. The ids of one feed increase, and are never reused.
+/// Identifies a request on one of the watch connections to the daemon. On each connection, `id`
+/// increases and is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WatchFeedRequestId {
     pub(crate) feed: WatchFeedId,
@@ -34,27 +36,30 @@ pub(crate) struct WatchFeedRequestId {
 /// An update from the daemon for a watch subscription or a progress request.
 #[derive(Debug)]
 pub(crate) enum WatchUpdate {
-    /// The subscription has begun, and the node is at this revision.
+    /// The daemon has started the watch. The number is the node's current revision.
     Begun(u64),
     Events {
         events: Arc<Vec<Event>>,
         revision: u64,
         more: bool,
     },
-    /// The events of this revision did not fit in the inbox, so the subscription was cancelled.
+    /// The watch's events at this revision did not fit in the queue, so its subscription at the
+    /// daemon was cancelled. The watch must resume from this revision.
     Missed(u64),
     /// The daemon has refused the request, or ended the subscription.
     Ended(Failure),
-    /// The answer to the stream's request for the progress of its own subscriptions.
+    /// The daemon's answer to a `progress` request: the revision up to which this stream's watches
+    /// have received their changes.
     Progress(Progressed),
-    /// The progress of all subscriptions on the feed, sent once in each `--progress-interval`.
+    /// A periodic report, once in each `--progress-interval`, of the revision up to which all
+    /// watches on the connection to the daemon have received their changes.
     Tick(Progressed),
 }
 
-/// The queue of updates for one watch stream.
+/// The queue of events and other updates from the daemon for one client's watch stream.
 ///
-/// Invariant: the queue is bounded. It holds events up to its byte limits, one tick for each feed,
-/// and at most two other updates for each request.
+/// Invariant: the queue is bounded. Events have byte limits. Besides events, it holds one periodic
+/// progress report for each daemon connection, and at most two updates for each request.
 #[derive(Debug, Default)]
 pub(crate) struct WatchInbox {
     state: Mutex<WatchInboxState>,
@@ -77,8 +82,8 @@ struct WatchInboxEntry {
 }
 
 impl WatchInbox {
-    /// Waits until an update is queued. Returns whether the stream should wait for send capacity
-    /// before handling it, which is so for a revision's last events and for progress.
+    /// Waits until an update is queued. Returns whether handling it may send events or progress to
+    /// the client. If so, the caller should first wait for space in the send buffer.
     pub(crate) async fn ready(&self) -> bool {
         loop {
             if let Some(WatchInboxEntry { update, .. }) = self.state().queue.front() {
@@ -107,14 +112,14 @@ impl WatchInbox {
         self.state().queue.is_empty()
     }
 
-    /// Makes every later tick wake the stream, because one of its watches wants progress
-    /// notifications.
+    /// From now on, wakes the stream for each periodic progress report of the daemon. Call this
+    /// when one of the stream's watches sets `progress_notify`.
     pub(crate) fn want_ticks(&self) {
         self.state().wants_ticks = true;
     }
 
-    /// Queues an update that takes `bytes` bytes of memory. Returns `false` if its events did not
-    /// fit, so that [`WatchUpdate::Missed`] was queued instead.
+    /// Queues an update from the daemon that takes `bytes` bytes of memory. If it has events that
+    /// exceed the queue's limits, this queues [`WatchUpdate::Missed`] instead, and returns `false`.
     pub(super) fn push(
         &self,
         request_id: WatchFeedRequestId,
@@ -140,9 +145,9 @@ impl WatchInbox {
         fits
     }
 
-    /// Queues a feed's periodic progress report, replacing its previous one. The stream is woken
-    /// only if it wants ticks or `wakes_all` is set; otherwise it reads the tick with its next
-    /// event.
+    /// Queues the daemon's periodic progress report, replacing an older one from the same
+    /// connection. The stream's task is woken only if a watch wants progress notifications, or if
+    /// `wakes_all` is set. Otherwise the report waits until the next event wakes the task.
     pub(super) fn tick(
         &self,
         request_id: WatchFeedRequestId,

@@ -18,12 +18,12 @@ use serde_json::value::RawValue;
 
 use crate::proto::{Event, EventType, KeyValue};
 
-/// The longest line that the decoder keeps to compare with the next. An idle feed holds that line's
-/// memory indefinitely.
+/// The longest watch message that the decoder keeps in order to reuse its events for the next
+/// message. The limit is needed because an idle connection keeps that message indefinitely.
 const KEPT_BYTES_MAX: usize = 128 * 1024;
 
-/// Any line on a feed: the union of the fields of replies and of `WatchLine`. This is one struct,
-/// because serde would parse an untagged enum several times.
+/// Any message that the daemon sends on a watch connection: a reply, or a `WatchLine` with events.
+/// One struct has the fields of both, because serde would parse an untagged enum several times.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct WatchFeedMessage {
     pub(super) id: Option<u64>,
@@ -40,8 +40,9 @@ pub(super) struct WatchFeedMessage {
     pub(super) resume: Option<u64>,
 }
 
-/// Decodes a feed's lines. It remembers the last line with its decoded events, to reuse them if the
-/// next line differs only in its id.
+/// Decodes the daemon's messages on a watch connection. If several watches match one change, their
+/// messages differ only in the request id. So the decoder keeps the last message, and reuses its
+/// decoded events.
 #[derive(Debug, Default)]
 pub(super) struct WatchFeedDecoder(Option<(Vec<u8>, WatchFeedMessage)>);
 
@@ -61,8 +62,8 @@ impl WatchFeedDecoder {
     }
 }
 
-/// Splits a message into its leading request id and everything after the id, including any
-/// attachments of a frame.
+/// Splits a message from the daemon into the request id at the start of its JSON, and all bytes
+/// after the id. For a binary frame, those include the raw data that follows the JSON.
 fn split_id(message: &[u8]) -> Option<(u64, &[u8])> {
     let json_at = if frame::is_frame(message) { frame::HEAD_BYTES + size_of::<u32>() } else { 0 };
     let rest = message.get(json_at..)?.strip_prefix(br#"{"id":"#)?;
@@ -70,8 +71,8 @@ fn split_id(message: &[u8]) -> Option<(u64, &[u8])> {
     Some((str::from_utf8(digits).ok()?.parse().ok()?, rest))
 }
 
-/// The fields of a `RangeEvent` that etcd's events need. `RangeEvent` itself has flattened fields,
-/// which serde would copy twice.
+/// The parts of the daemon's `RangeEvent` that are needed to build an etcd watch event.
+/// `RangeEvent` itself is slower to decode: serde copies its `#[serde(flatten)]` fields twice.
 #[derive(Deserialize)]
 struct FlatRangeEvent {
     #[serde(rename = "type")]

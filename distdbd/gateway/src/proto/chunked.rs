@@ -23,8 +23,8 @@ pub(crate) trait ChunkedProtobufEncode: Sized + Send + 'static {
         None
     }
 
-    /// Encodes the fields of this message into the encoder. Call it only if `long_length` is
-    /// `Some`.
+    /// Encodes this message's fields piece by piece, so that other tasks can run in between. Call
+    /// it only for a long message, for which `long_length` returns `Some`.
     fn split(self, _to: &mut ChunkedProtobufEncoder) -> ProtobufEncodeFuture<'_> {
         unreachable!("only a message is long")
     }
@@ -56,8 +56,8 @@ pub(crate) struct ChunkedProtobufEncoder {
 }
 
 impl ChunkedProtobufEncoder {
-    /// Encodes a long message, and returns its pieces. The first piece begins with `prefix`, and no
-    /// piece is empty.
+    /// Encodes a long message as JSON or protobuf, and returns the encoding as a list of non-empty
+    /// buffers. The first buffer begins with `prefix`.
     pub(crate) async fn of(
         message: impl ChunkedProtobufEncode,
         is_json: bool,
@@ -100,8 +100,8 @@ impl ChunkedProtobufEncoder {
                 self.message(element).await;
             }
         }
-        // End the piece a little early. Its last element then usually still fits in the buffer,
-        // which avoids a reallocation.
+        // Start a new buffer shortly before this one reaches `PIECE_BYTES`. If it were filled
+        // further, the next element would often not fit, and cause a reallocation.
         if self.current.len() >= PIECE_BYTES - PIECE_BYTES / 16 {
             self.done.push(std::mem::replace(&mut self.current, Vec::with_capacity(PIECE_BYTES)));
             tokio::task::yield_now().await;

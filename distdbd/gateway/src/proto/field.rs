@@ -47,14 +47,16 @@ pub(super) trait ProtobufField {
     type Element: ProtobufFieldElement;
     const IS_LIST: bool = false;
 
-    /// The values to encode. A plain field that has its default value has none.
+    /// The values that are encoded for this protobuf field. The slice is empty for a field that is
+    /// neither optional nor repeated, if it has its default value.
     fn elements(&self) -> &[Self::Element];
 
-    /// Consumes the field, and returns the values to encode. Call it only if `elements` is not
-    /// empty.
+    /// Consumes the protobuf field, and returns the values to encode. Call it only if `elements` is
+    /// not empty: unlike `elements`, it does not omit a default value.
     fn into_elements(self) -> Vec<Self::Element>;
 
-    /// Returns the place for the next decoded value. A repeated field appends an element for it.
+    /// Returns the element into which the field's next value is decoded. A repeated field appends a
+    /// new element, and returns that.
     fn slot(&mut self) -> &mut Self::Element;
 }
 

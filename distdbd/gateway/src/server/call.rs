@@ -25,7 +25,7 @@ use crate::wire::response::{self, HttpResponse, ResponseSink, WireFormat};
 /// later.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// How long a lease renewal in JSON may still take after the port has closed.
+/// When the gateway closes its port, a lease renewal through the JSON API gets this long to finish.
 const RENEWAL_GRACE: Duration = Duration::from_secs(1);
 
 /// A call that is within the limit of concurrent calls, and whose handler has not run yet.
@@ -82,7 +82,8 @@ impl AdmittedCall {
         })
     }
 
-    /// Whether the call needs no checks, so that its handler may run without [`Self::authorize`].
+    /// Whether the handler may run without [`Self::authorize`], because there is no token to
+    /// verify, no leader is required, and `rule` needs no check by the gateway.
     pub(super) fn is_authorized(&self, rule: MethodAuthRequirement) -> bool {
         self.new_token.is_none()
             && !self.needs_leader
@@ -175,8 +176,8 @@ impl AdmittedCall {
         if format == WireFormat::Grpc {
             return format.stream(None, pieces);
         }
-        // Wait for the first message before choosing the HTTP status. Patroni would mistake a
-        // failed keep-alive with the status 200 for an expired lease.
+        // For JSON, wait for the first message or error before sending the HTTP status. If a failed
+        // lease renewal had the status 200, Patroni would conclude that its lease has expired.
         match pieces.recv().await.transpose() {
             Ok(first) => format.stream(first, pieces),
             Err(status) => response::plain(

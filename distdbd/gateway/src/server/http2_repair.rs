@@ -30,17 +30,19 @@ const FLAG_END_HEADERS: u8 = 4;
 /// quarter of this.
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
-/// Wraps a client's input, and repairs its HTTP/2 preface and `:authority` headers. It buffers at
-/// most one read and the headers of one request.
+/// Wraps a client's input, so that hyper accepts what etcd accepts: it joins an HTTP/2 preface that
+/// arrives in pieces, and removes invalid `:authority` headers. It buffers at most one read and the
+/// headers of one request.
 pub(super) struct Http2RepairStream<R> {
     client: R,
     phase: Http2RepairPhase,
     input: BytesMut,
     output: Bytes,
-    /// The remaining bytes of the current frame, which has no headers and so passes unchanged.
+    /// How many bytes of the current HTTP/2 frame are still to be passed on unchanged. This is used
+    /// for frames without headers, which need no repair.
     passthrough_bytes: usize,
-    /// The length of the header frames that have completely arrived at the start of `input`, while
-    /// more frames of their header block must follow.
+    /// While an HTTP/2 header block is incomplete: the total length of its frames that have fully
+    /// arrived. Those frames are at the start of `input`.
     header_block_bytes: usize,
 }
 
@@ -183,8 +185,8 @@ impl Http2HeaderCodec {
         let is_last = headers.is_end_stream();
         let (mut pseudo, fields) = headers.into_parts();
         pseudo.authority = None;
-        // Build a new frame instead of reusing the old one, whose flags may announce padding or a
-        // priority. The codec writes neither.
+        // Build a new HEADERS frame. The received frame's flags may announce padding or a priority,
+        // which `h2` would not write when it encodes that frame again.
         let mut headers = Headers::new(stream, pseudo, fields);
         if is_last {
             headers.set_end_stream();

@@ -67,8 +67,9 @@ pub(super) async fn answer(
         path => {
             let is_meant =
                 |(probe, name, check): &(&str, &str, HealthCheck)| match path.strip_prefix(probe) {
-                    // Plain `/readyz` skips the voter check: an observer serves all calls, so it is
-                    // ready, unlike a learner in etcd.
+                    // `/readyz` without a subpath skips the check that the node is a voter. Unlike
+                    // a learner in etcd, a non-voting distdb member serves all calls, and so is
+                    // ready.
                     Some("") => *check != HealthCheck::Voter && !has(&format!("exclude={name}")),
                     rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
                 };
@@ -103,8 +104,8 @@ async fn health(
     plain(code, JSON, text.to_string())
 }
 
-/// Checks liveness while the gateway's port is closed. A node that is only waiting for a majority
-/// or catching up passes, because a restart would make it start over.
+/// Answers a liveness probe while the gateway's client port is closed. A node that is only waiting
+/// for a majority or catching up counts as alive, because a restart would only delay it.
 async fn check_unopened(daemon: &Client) -> Result<(), String> {
     let daemon = daemon.with_timeout(TIMEOUT);
     let answer = daemon.request::<NodeStatus>(Call::new(Request::Status)).await;
@@ -123,8 +124,9 @@ enum HealthCheck {
     Voter,
 }
 
-/// etcd's probe paths, each with the name and the kind of one check. `data_corruption` only checks
-/// that the daemon is serving, because a node whose data differs from its peers' stops serving.
+/// The checks of etcd's health endpoints, as (URL path, etcd's name for the check, what the gateway
+/// tests). For `data_corruption` it suffices that the daemon is serving, because a node stops
+/// serving if its data differs from its peers'.
 const CHECKS: [(&str, &str, HealthCheck); 5] = [
     ("/livez", "serializable_read", HealthCheck::Alive),
     ("/readyz", "serializable_read", HealthCheck::Serving),

@@ -21,9 +21,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
 type WriteBufferedStream = BufWriter<Box<dyn AsyncStream>>;
 
-/// A shared, buffered client stream that ignores ordinary flushes. The future that writes to it
-/// must be polled through [`ClientTransport::poll_then_flush`] on a clone, or its output stays in
-/// the buffer.
+/// A client's buffered socket, on which `poll_flush` does nothing, so that many small responses
+/// share one system call. Clones share the buffer. Poll the HTTP connection through
+/// [`ClientTransport::poll_then_flush`] on a clone, or its output stays in the buffer.
 #[derive(Clone)]
 pub(super) struct ClientTransport(Arc<Mutex<WriteBufferedStream>>);
 
@@ -89,7 +89,7 @@ impl AsyncWrite for ClientTransport {
         Poll::Ready(Ok(()))
     }
 
-    /// Unlike `poll_flush`, a shutdown does flush the buffer.
+    /// Flushes the buffer, and shuts the stream down. (`poll_flush` on this type does nothing.)
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with(|stream| stream.poll_shutdown(context))
     }

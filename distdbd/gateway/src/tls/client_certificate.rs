@@ -15,16 +15,17 @@ tokio::task_local! {
     static PRESENTED: Cell<Option<CertificateSummary>>;
 }
 
-/// Runs a handshake, and returns its result with a summary of the client's certificate. The summary
-/// is recorded only if the handshake's verifier is a [`CertRecordingVerifier`].
+/// Runs a TLS handshake, and returns its result with a summary of the certificate that the client
+/// has presented. The summary is `None` unless rustls is configured with a
+/// [`CertRecordingVerifier`].
 pub(super) async fn during<T>(
     handshake: impl Future<Output = T>,
 ) -> (T, Option<CertificateSummary>) {
     PRESENTED.scope(Cell::new(None), async { (handshake.await, PRESENTED.with(Cell::take)) }).await
 }
 
-/// A verifier that requires a client certificate and records it. The inner verifier decides whether
-/// the certificate is valid.
+/// Requires a TLS client certificate, and records it so that an error message can name it. The
+/// wrapped rustls verifier decides whether the certificate is valid.
 #[derive(Debug)]
 pub(super) struct CertRecordingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 

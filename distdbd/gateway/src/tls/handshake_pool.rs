@@ -34,7 +34,8 @@ where
 {
     timeout(CLIENT_TIME_MAX, stream.readable()).await??;
     let mut first_step = Some(NEW_HANDSHAKES.enter().await);
-    // Skip the expensive signature for a client that has disconnected while it was queued.
+    // Give up if the client has disconnected while it waited in the queue. That saves the expensive
+    // signature of the TLS handshake.
     if stream.ready(Interest::READABLE).await?.is_read_closed() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

@@ -22,23 +22,27 @@ use crate::metrics::AtomicMetric;
 /// holds further bytes.
 pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
 
-/// The most bytes of one response that count when deciding whether other streams must wait. So a
-/// single huge response does not block them.
+/// Streams wait while the total of all unsent responses is too large. One response adds at most
+/// this much to that total, so that a single huge response does not block all streams.
 const SHARE_BYTES: usize = 32 * 1024 * 1024;
 
 /// A client that reads nothing for this long counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A connection that reads this many bytes within the backlog's stall timeout is not evicted.
+/// When unsent responses exceed their memory limit, slow clients are disconnected. A client that
+/// reads this many bytes within the stall timeout does not count as slow.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// Once the backlog is this many times its budget, each response must make progress on its own, not
-/// just each connection. The backlog can grow that far because short reads don't wait for it, so a
-/// client can send requests faster than it reads the responses.
+/// When unsent responses take this many times their memory limit, a connection may be closed if any
+/// one of its responses stalls, even if the client reads the others.
+///
+/// Memory can grow that far because short reads don't wait for the limit. So a client can send them
+/// faster than it reads the responses.
 const OVERRUN_FACTOR: usize = 8;
 
-/// Responses whose progress is judged together for eviction, with their total unsent and sent bytes
-/// at the start of the stall timeout.
+/// Unsent responses, usually those of one connection, whose progress decides whether their client
+/// is disconnected as too slow. `unsent` and `sent` are their total bytes when the measurement
+/// began.
 #[derive(Default)]
 struct ResponseProgressGroup {
     accounts: Vec<Arc<ResponseBacklogShare>>,
@@ -46,12 +50,14 @@ struct ResponseProgressGroup {
     sent: usize,
 }
 
-/// Tracks the unsent bytes of all responses of one kind: streams, or long unary responses.
+/// Tracks and limits the memory of responses that clients have not read yet. There is one instance
+/// for streaming calls, and one for large responses to unary calls.
 #[derive(Debug)]
 pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
     bytes_max: usize,
-    /// The total by which single responses exceed [`SHARE_BYTES`].
+    /// The sum, over all responses, of their unsent bytes above [`SHARE_BYTES`]. These bytes don't
+    /// count when deciding whether streams must wait.
     beyond_shares: AtomicMetric,
     accounts: Mutex<BTreeMap<u64, Weak<ResponseBacklogShare>>>,
     last_id: AtomicU64,
@@ -60,8 +66,9 @@ pub(crate) struct UnsentResponseBacklog {
 }
 
 impl UnsentResponseBacklog {
-    /// Creates a backlog, and starts its eviction task. While the backlog is full, that task
-    /// disconnects clients that read too little within `stall_timeout`.
+    /// Creates a tracker for unsent response bytes, and starts its background task. While those
+    /// bytes exceed `bytes_max`, the task disconnects clients that read too little within
+    /// `stall_timeout`.
     pub(crate) fn spawn(
         bytes: &'static AtomicMetric,
         bytes_max: usize,
@@ -80,8 +87,8 @@ impl UnsentResponseBacklog {
         backlog
     }
 
-    /// Opens the account that counts one response's unsent bytes. The backlog cancels `evicted` to
-    /// close the response's connection.
+    /// Registers a response, and returns the counter of its unsent bytes. If the client must be
+    /// disconnected for reading too slowly, the token `evicted` is cancelled.
     pub(crate) fn open(
         self: &Arc<Self>,
         evicted: Arc<CancellationToken>,
@@ -110,9 +117,9 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// Groups the responses by connection, because one response may be waiting behind others of its
-    /// connection. In an overrun backlog, each response is its own group. The group with the most
-    /// unsent bytes comes first.
+    /// Groups the unsent responses in order to find slow clients, largest group first. Normally a
+    /// group is a connection, because one response may just be waiting behind another. At
+    /// `OVERRUN_FACTOR` times the memory limit, each response is its own group.
     fn groups(&self) -> Vec<ResponseProgressGroup> {
         let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
         let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
@@ -133,7 +140,8 @@ impl UnsentResponseBacklog {
         let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
         for ResponseProgressGroup { accounts, unsent, sent } in groups {
             let read = accounts.iter().map(|account| account.sent.get()).sum::<usize>() - sent;
-            // A chunk that is partly sent still counts as unsent with its full length.
+            // The memory that disconnecting this client would free. A partly sent chunk counts in
+            // full.
             let left: usize = accounts.iter().map(|account| account.unsent.get()).sum();
             if excess > 0 && read < unsent.min(READ_BYTES_MIN) && left > 0 {
                 for account in &accounts {
@@ -144,8 +152,9 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// Waits while the backlog is full. If `is_short`, each response counts only up to
-    /// [`SHARE_BYTES`], so that one huge response does not block short reads.
+    /// Waits until the unsent responses are below their memory limit. For a short read
+    /// (`is_short`), each response counts only up to [`SHARE_BYTES`], so that one huge response
+    /// does not block it.
     pub(crate) async fn space(&self, is_short: bool) {
         loop {
             let freed = self.freed.notified();
@@ -169,22 +178,24 @@ impl UnsentResponseBacklog {
     }
 }
 
-/// The account of one response in the backlog, which counts its unsent and sent bytes.
+/// Counts the unsent and sent bytes of one response, as its part of the memory limit for responses
+/// that clients have not read yet.
 #[derive(Debug)]
 pub(crate) struct ResponseBacklogShare {
     backlog: Arc<UnsentResponseBacklog>,
     id: u64,
     unsent: AtomicMetric,
     sent: AtomicMetric,
-    /// Set when a wait for capacity has lasted `STALL_TIMEOUT` without the client reading anything.
-    /// Cleared when the client reads again.
+    /// Set when this response has waited `STALL_TIMEOUT` for buffer space, and the client has read
+    /// nothing in that time. Cleared when the client reads again.
     is_stalled: AtomicBool,
     freed: Notify,
     evicted: Arc<CancellationToken>,
 }
 
 impl ResponseBacklogShare {
-    /// Waits until the memory budget allows more messages.
+    /// Waits until this stream may produce more messages: its own unsent bytes, and those of all
+    /// streams together, must be below their limits.
     pub(crate) async fn capacity(&self) {
         while !self.has_capacity() {
             let is_own = self.unsent.get() >= ACCOUNT_BYTES_MAX;
@@ -196,8 +207,8 @@ impl ResponseBacklogShare {
         }
     }
 
-    /// Waits for capacity for more messages, for as long as the client keeps reading. Returns
-    /// `false` if the client has stalled instead.
+    /// Waits until this stream has buffer space for more messages. Gives up, and returns `false`,
+    /// if the client reads nothing for `STALL_TIMEOUT`.
     pub(crate) async fn capacity_unless_stalled(&self) -> bool {
         while !self.has_capacity() {
             if self.is_stalled.load(Ordering::Relaxed) {
@@ -211,8 +222,8 @@ impl ResponseBacklogShare {
         true
     }
 
-    /// Whether there is no capacity for another message, and the client has read nothing since a
-    /// wait for capacity timed out.
+    /// Whether the client has stopped reading: the stream has no buffer space for another message,
+    /// and the client has read nothing for at least `STALL_TIMEOUT`.
     pub(crate) fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed) && !self.has_capacity()
     }
@@ -225,8 +236,8 @@ impl ResponseBacklogShare {
         self.unsent.get().saturating_sub(SHARE_BYTES)
     }
 
-    /// Wraps `bytes` in a chunk that counts as unsent, in this account and the backlog, until the
-    /// chunk is dropped.
+    /// Wraps `bytes` in a chunk of the response body. Until the chunk is dropped, its length counts
+    /// as unsent, both for this response and in the total of all responses.
     pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> ResponseChunk {
         self.unsent.add(bytes.len());
         self.backlog.beyond_shares.add(self.beyond_share().min(bytes.len()));
@@ -255,8 +266,8 @@ impl Drop for ResponseBacklogShare {
     }
 }
 
-/// A piece of a response body. Dropping it releases its bytes from the backlog, if they were
-/// counted there.
+/// A piece of a response body. If its bytes count towards the memory limit for unsent responses,
+/// dropping it releases them.
 #[derive(Debug)]
 pub(crate) struct ResponseChunk {
     bytes: Bytes,

@@ -10,12 +10,12 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
 use crate::wire::backlog::UnsentResponseBacklog;
 
-/// The memory budget for long reads. One thread serves them all, so more concurrent reads would not
-/// be faster.
+/// The memory that all large range reads together may reserve. One thread serves them all, so
+/// allowing more at a time would not make them faster.
 const LONG_BYTES: u32 = 128 * 1024 * 1024;
 
-/// The memory budget for short reads, such as Kubernetes' paginated lists. It is separate, so that
-/// they don't queue behind long reads.
+/// The memory that all smaller range reads together may reserve, such as the pages of a Kubernetes
+/// list. They have their own budget, so that they don't queue behind large reads.
 const SHORT_BYTES: u32 = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: u32 = SHORT_BYTES / 4;
 
@@ -53,24 +53,25 @@ pub(crate) struct ReadMemoryReservation<'a> {
 }
 
 impl ReadMemoryReservation<'_> {
-    /// Reserves `expected` bytes without waiting, unless memory is already reserved. Returns
-    /// `false` if the call would have to queue.
+    /// Tries to reserve `expected` bytes of memory for a range read, without waiting. Returns
+    /// whether the read now has a reservation; an existing one is kept as it is.
     pub(crate) fn try_reserve(&mut self, expected: usize) -> bool {
         let (lane, bytes) = self.budget.lane(expected);
         self.permit = self.permit.take().or_else(|| lane.try_acquire_many(bytes).ok());
         self.permit.is_some()
     }
 
-    /// Waits until a call that already holds `held` bytes may read another page. If the call has no
-    /// reservation yet, this reserves `expected` bytes.
+    /// Waits until the memory budget allows a range read to fetch another page. `held` is the size
+    /// of its pages so far. If the read has no reservation yet, this reserves `expected` bytes.
     pub(crate) async fn admit(&mut self, held: usize, expected: usize) {
         if self.permit.is_none() {
             let (lane, bytes) = self.budget.lane(expected);
             self.permit = Some(lane.acquire_many(bytes).await.expect("it is never closed"));
         }
         let reserved = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
-        // Tolerate twice the reservation: it was estimated from a small sample, and a short read
-        // must not have to queue because of a small error.
+        // Reads that outgrow their memory reservation continue one at a time. Allow twice the
+        // reserved size first: it is only an estimate, and a small error must not make a short read
+        // wait.
         let is_outgrown = held > 2 * reserved && reserved < LONG_BYTES as usize;
         if is_outgrown && self.overdraft.is_none() {
             self.overdraft = Some(self.budget.overdraft.lock().await);

@@ -9,14 +9,16 @@ use crate::tools::check::writer::RecordedWrite;
 
 use super::{DeliveredWatchEvents, DeliveredWatchLine};
 
-/// The writes of a run, as those that every watch must deliver and those that it may deliver.
+/// The writes that the clients of the watch check have sent. Every watch must deliver the
+/// acknowledged writes, and may deliver the writes whose outcome is unknown.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedWatchWrites {
-    /// The acknowledged writes, by revision. Every watch must deliver them.
+    /// The key and value (`None` for a deletion) of each acknowledged write, by revision. Every
+    /// watch under test must deliver these writes.
     acknowledged: BTreeMap<u64, (Key, Option<String>)>,
-    /// The key and value of each put whose outcome is unknown.
+    /// The key and value of each put that was not acknowledged, but may have taken effect.
     unknown: BTreeSet<(Key, String)>,
-    /// The keys of the deletions whose outcome is unknown.
+    /// The key of each delete that was not acknowledged, but may have taken effect.
     unknown_deletes: BTreeSet<Key>,
 }
 
@@ -39,8 +41,8 @@ impl ExpectedWatchWrites {
         known
     }
 
-    /// Whether a delivered change matches a write that some client has sent. A `value` of `None` is
-    /// a deletion.
+    /// Whether a change that a watch has delivered matches a write that a test client has sent. A
+    /// `value` of `None` stands for a deletion.
     fn explains(&self, revision: u64, key: &Key, value: Option<&String>) -> bool {
         if let Some((written_key, stored)) = self.acknowledged.get(&revision) {
             return written_key == key && stored.as_ref() == value;
@@ -66,7 +68,8 @@ pub(super) fn judge(
         };
         judge_one(names, known, &delivered.lines, last).map_err(wrong)?;
     }
-    // If one watch delivers a write of unknown outcome, all must deliver it.
+    // Check that all watches have delivered the same revisions. An unacknowledged write may or may
+    // not have taken effect, but the watches must agree on that.
     let changes = |delivered: &DeliveredWatchEvents| -> BTreeSet<u64> {
         let changes = delivered.lines.iter().filter_map(|line| match line {
             DeliveredWatchLine::Change { revision, .. } => Some(*revision),

@@ -36,8 +36,8 @@ pub(crate) async fn authenticate(
         return Err(Status::AUTH_NOT_ENABLED);
     };
     let _counted = LOGINS.hold(1, LOGINS_MAX).ok_or(Status::TOO_MANY_REQUESTS)?;
-    // Truncate the name and the password. The excess can't change the outcome, and must not take
-    // memory while the login is queued.
+    // Truncate an overlong name or password, so that a queued login holds little memory. The result
+    // is still too long to be valid, so the outcome of the login is the same.
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }
@@ -49,8 +49,9 @@ pub(crate) async fn authenticate(
     Err(Status::own(Code::Unavailable, "the password keeps being set; try again"))
 }
 
-/// The most attempts at one login. A login starts again if the user's password was set in the
-/// meantime, because the new password may be the same as the old one.
+/// The most attempts for one Authenticate call. Setting the user's password during a login changes
+/// the salt, and so fails the attempt. The login is then retried, because the password may have
+/// been set to the same text.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Tries to log in once. Returns the token, or `None` if the user's salt has changed in the
@@ -70,8 +71,8 @@ async fn attempt(
         return Err(AuthRefusal::WrongPassword.into());
     };
     let login = AdmittedLogin { client, user: name, password, salt: facts.salt, digests, attempt };
-    // Check in a separate task, which continues if the client disconnects. A cancelled check would
-    // count a correct password as a failed guess.
+    // Verify the password in a separate task, which continues if the client disconnects. The rate
+    // limit counts an unfinished login as failed, even if its password is correct.
     let token = context.until_deadline(tokio::spawn(login.check(own))).await?;
     token.map_err(|error| Status::own(Code::Internal, error))?
 }
@@ -94,15 +95,16 @@ struct AdmittedLogin {
 }
 
 impl AdmittedLogin {
-    /// Has the daemon verify the password's hash. Returns the token, or `None` if the user's salt
-    /// has changed since the login began.
+    /// Hashes the password, and has the daemon verify the hash. Returns the auth token, or `None`
+    /// if the login must be retried because the user's password was set, with a new salt, in the
+    /// meantime.
     async fn check(self, context: CallContext) -> Result<Option<String>, Status> {
         let Self { client, user, password, salt, digests, attempt } = self;
         let used_salt = salt.clone();
         let (hash, digests) = match digests.hash() {
             Some(hash) => (hash, digests),
-            // Look in the cache again on the hashing thread: the same password may have been
-            // accepted for another client while this login waited for a thread.
+            // The password's bcrypt hash is not cached, so compute it. Check the cache once more
+            // when a thread is free: another login may have added the hash during the wait.
             None => {
                 let compute = move || password::hash_like(&password, salt.as_deref());
                 run_on_hash_thread(move || (digests.hash().unwrap_or_else(compute), digests))
@@ -124,8 +126,8 @@ impl AdmittedLogin {
                     return Ok(None);
                 }
                 tracing::warn!(%client, ?user, %error, "a login has failed");
-                // Count a wrong password only once, even if several clients have tried it
-                // concurrently.
+                // If a concurrent login has already failed with the same wrong password, don't
+                // count this one towards the rate limit: it is not a new guess.
                 if error == AuthRefusal::WrongPassword.into() && !digests.on_refused() {
                     attempt.forgive();
                 }

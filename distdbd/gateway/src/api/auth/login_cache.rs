@@ -20,8 +20,8 @@ use crate::password;
 /// without the cost of bcrypt.
 const HASH_TTL: Duration = Duration::from_mins(1);
 
-/// The most entries in each of the tables `HASHES` and `REFUSED`. A login without an entry just
-/// costs as much as a first login.
+/// The most entries in each login cache: `HASHES` for accepted passwords, and `REFUSED` for wrong
+/// ones. A missing entry is harmless: the login is handled like a first login.
 const ENTRIES_MAX: usize = 16_384;
 
 static KEY: LazyLock<hmac::Key> =
@@ -29,17 +29,19 @@ static KEY: LazyLock<hmac::Key> =
 static HASHES: LazyLock<Mutex<HashMap<Vec<u8>, String>>> = LazyLock::new(Mutex::default);
 static REFUSED: LazyLock<Mutex<HashSet<Vec<u8>>>> = LazyLock::new(Mutex::default);
 
-/// The keys under which the cache stores one login's hash or refusal.
+/// The lookup keys of one login in the caches of accepted and of refused passwords. They are HMAC
+/// digests, so that the caches hold no password.
 pub(super) struct LoginDigests {
     of_hash: Vec<u8>,
-    /// The key in `REFUSED`. It includes the auth revision, so that any change of users invalidates
-    /// a cached refusal: a client may set a new password with the same salt.
+    /// The lookup key in `REFUSED`, the cache of wrong passwords. It covers the auth revision, so
+    /// that any change of users invalidates the entry. The salt would not suffice, because a client
+    /// can set a new password with the old salt.
     of_refusal: Vec<u8>,
 }
 
 impl LoginDigests {
-    /// Computes the digests of a login. `facts` must be the daemon's answer to a query for the
-    /// user's salt.
+    /// Computes a login's lookup keys for the password caches. `facts` must be the daemon's answer
+    /// to `AuthQuestion::Salt` for this user.
     pub(super) fn new(client: IpAddr, user: &str, password: &str, facts: &AuthFacts) -> Self {
         let digest = |text: String| hmac::sign(&KEY, text.as_bytes()).as_ref().to_vec();
         let salted = (&facts.salt, password);
@@ -68,7 +70,8 @@ impl LoginDigests {
         }
     }
 
-    /// Records that the password was refused. Returns whether this is the first recorded refusal.
+    /// Adds this login's password to the cache of wrong passwords. Returns `false` if it was
+    /// already there.
     pub(super) fn on_refused(self) -> bool {
         let mut refused = lock(&REFUSED);
         if refused.len() >= ENTRIES_MAX {

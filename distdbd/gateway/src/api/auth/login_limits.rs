@@ -20,8 +20,8 @@ use crate::status::Status;
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// A login attempt that would be delayed for longer than this is refused. That never happens to a
-/// client that makes one attempt at a time.
+/// If the rate limit on password guesses would delay a login for longer than this, the login is
+/// refused instead. Only concurrent attempts can cause such a delay.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
@@ -31,25 +31,29 @@ static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
 });
 
 struct LoginRateLimiter {
-    /// The queues of logins, by client address, so that a flood from one address does not delay the
-    /// others. A queue admits fewer than [`BURST`] logins at a time, so correct logins alone never
-    /// trigger the rate limit.
+    /// The queues in which logins wait, chosen by client address, so that a flood from one address
+    /// does not delay the others.
+    ///
+    /// A login counts as failed until it succeeds. A queue therefore runs fewer than [`BURST`]
+    /// logins at a time, or correct logins alone could trigger the rate limit.
     queues: Vec<CpuQueue>,
-    /// For each address and user, the time at which all their failed logins will have expired.
+    /// The state of the rate limit, indexed by a hash of client address and user. Each failed login
+    /// adds `INTERVAL` to its entry. Once that time has passed, no failure counts any more.
     forgiven_at: Vec<Mutex<Instant>>,
     hasher: RandomState,
 }
 
-/// A login in progress. It counts as failed unless [`Self::forgive`] is called, so a client can't
-/// evade the rate limit by disconnecting.
+/// A login in progress. It counts as a failed guess from the start, so that a client can't evade
+/// the rate limit by disconnecting. [`Self::forgive`] undoes that when the login succeeds.
 pub(super) struct LoginAttempt {
     forgiven_at: &'static Mutex<Instant>,
     _permit: SemaphorePermit<'static>,
 }
 
 impl LoginAttempt {
-    /// Waits until the limits allow another login attempt. Returns `None` if `is_repeated` says
-    /// that the password was already refused: that is no new guess, so it is not counted.
+    /// Waits until the rate limit on password guesses allows this login. `is_repeated` tells
+    /// whether the same wrong password was tried before. If so, this returns `None`, and does not
+    /// count the login as another guess.
     pub(super) async fn begin(
         client: IpAddr,
         user: &str,
@@ -61,8 +65,9 @@ impl LoginAttempt {
         let now = Instant::now();
         let debt = lock(forgiven_at).saturating_duration_since(now) + INTERVAL;
         let delay = debt.saturating_sub(BURST * INTERVAL);
-        // Check the limit before `is_repeated`. If the answer above the limit depended on the
-        // password, a client could find out which old passwords others have tried.
+        // Apply the rate limit before the test for a repeated wrong password. Otherwise a client
+        // could guess without limit which wrong passwords others have tried, and those may be old
+        // passwords.
         if delay > DELAY_MAX {
             return Err(Status::TOO_MANY_REQUESTS);
         }

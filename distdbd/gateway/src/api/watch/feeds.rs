@@ -12,8 +12,8 @@ use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};
 use crate::status::Status;
 
-/// A stream with this many subscriptions opens a feed of its own when it needs another. If it kept
-/// joining shared feeds, its subscriptions would spread over all of them.
+/// A stream with this many watches gets a dedicated connection to the daemon when it needs another.
+/// If it kept using shared connections, its watches would spread over all of them.
 const SHARING_MAX: usize = 16;
 
 /// The subscriptions of one watch stream, by feed. Dropping this cancels them.
@@ -30,7 +30,7 @@ struct WatchFeedUsage {
     feed: Arc<WatchFeed>,
     /// The client's watch id for each subscription's request id.
     watches: BTreeMap<u64, i64>,
-    /// The stream's unanswered `progress` request on this feed, if there is one.
+    /// The stream's unanswered `progress` request on this connection to the daemon, if any.
     progress_request: Option<WatchFeedRequestId>,
 }
 
@@ -39,13 +39,14 @@ impl WatchFeedSubscriptions {
         self.all.keys().copied()
     }
 
-    /// Returns the client's watch id for a subscription, or `None` if the stream has unsubscribed.
+    /// Returns the etcd watch id that the daemon's subscription `request_id` serves, or `None` if
+    /// that subscription has been cancelled.
     pub(super) fn watch_of(&self, request_id: WatchFeedRequestId) -> Option<i64> {
         self.all.get(&request_id.feed)?.watches.get(&request_id.id).copied()
     }
 
-    /// The ids of the watches that subscribed on the same feed before the request `request_id` was
-    /// sent.
+    /// The ids of this stream's watches that were subscribed before the request `request_id`, on
+    /// the same connection to the daemon. A progress report covers only these watches.
     pub(super) fn watches_before(
         &self,
         request_id: WatchFeedRequestId,
@@ -54,8 +55,9 @@ impl WatchFeedSubscriptions {
         used.flat_map(move |usage| usage.watches.range(..request_id.id).map(|(_, watch)| watch))
     }
 
-    /// Sends the subscription request of a watch. It prefers a feed that the stream already uses,
-    /// because only the watches of one feed progress to the same revision together.
+    /// Sends a watch's subscription `request` to the daemon. It prefers a connection that this
+    /// stream already uses, because the daemon reports one common progress revision only for the
+    /// watches of one connection.
     pub(super) fn subscribe(
         &mut self,
         pool: &WatchFeedPool,
@@ -83,8 +85,8 @@ impl WatchFeedSubscriptions {
         }
     }
 
-    /// Requests the progress of the stream's subscriptions on each feed, unless an earlier progress
-    /// request on that feed is still unanswered.
+    /// Asks the daemon up to which revision this stream's watches have received their changes.
+    /// Sends one `progress` request on each connection that has none outstanding.
     pub(super) fn request_progress(&mut self) {
         for used in self.all.values_mut().filter(|usage| usage.progress_request.is_none()) {
             let mut progress = Progress::new();
@@ -94,7 +96,8 @@ impl WatchFeedSubscriptions {
         }
     }
 
-    /// Notes that a request has ended. If it was a `progress` request, its feed may get another.
+    /// Notes that the daemon has answered `request_id`. If that was the connection's outstanding
+    /// `progress` request, the stream may now send a new one.
     pub(super) fn on_answered(&mut self, request_id: WatchFeedRequestId) {
         if let Some(used) = self.all.get_mut(&request_id.feed) {
             used.progress_request.take_if(|pending| *pending == request_id);

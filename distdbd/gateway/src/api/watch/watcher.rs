@@ -20,33 +20,36 @@ use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::response::ResponseSink;
 
-/// The size limit of a response, if the watch allows fragments. A single event may exceed it.
+/// If the client has set `fragment` on a watch, a longer response is split into fragments of at
+/// most this size. A single event is never split, and so may exceed the limit.
 const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
 
 /// The most bytes that protobuf adds to an event in a response, for its tag and length.
 const EVENT_OVERHEAD_BYTES: usize = 5;
 
-/// The state of one etcd watch. Its position is `request.from`.
+/// The state of one etcd watch. `request.from` is the next revision that it has to deliver.
 ///
-/// Invariant: all changes below the position were sent to the client, and no later change was.
+/// Invariant: all changes before that revision were sent to the client, and no other change was.
 #[derive(Debug)]
 pub(super) struct EtcdWatchState {
     id: i64,
     request: WatchRange,
     pub(super) subscription: Option<WatchFeedRequestId>,
-    /// Whether the daemon has confirmed the subscription.
+    /// Whether the daemon has confirmed this watch's subscription. It is `false` while the watch is
+    /// paused.
     is_running: bool,
-    /// The events received so far of a revision that the daemon sends in several lines, and their
-    /// size in bytes.
+    /// The events of a partly received revision, and their size in bytes. The daemon splits a large
+    /// revision over several messages.
     pending: (Vec<Event>, usize),
-    /// The watch's start revision, if that was in the past when the watch began. It may be the
-    /// compaction revision, whose events must not have previous values.
+    /// The watch's start revision, if the watch began in the past. If the history is compacted up
+    /// to exactly this revision, its events must be sent without previous values, as in etcd.
     replay_start: Option<u64>,
     may_fragment: bool,
     wants_progress: bool,
-    /// The revision of the last response. A client that reconnects resumes after it.
+    /// The revision in this watch's last response. If the client reconnects, it resumes the watch
+    /// after this revision.
     sent_revision: u64,
-    /// The number of progress intervals that have ended since the watch last sent events.
+    /// How many periods of `--progress-interval` have ended since the watch last sent events.
     quiet_ticks: u32,
     is_progress_due: bool,
     _counted: GaugeIncrementGuard,
@@ -94,7 +97,8 @@ impl EtcdWatchState {
         })
     }
 
-    /// The request that subscribes to the watch's changes from its current position on.
+    /// The request that makes the daemon send this watch's changes, starting at the next revision
+    /// that the client needs.
     pub(super) fn request(&self) -> WatchRange {
         self.request.clone()
     }
@@ -103,29 +107,31 @@ impl EtcdWatchState {
         self.is_running
     }
 
-    /// Whether the watch has sent all its changes up to and including `revision`.
+    /// Whether this watch has sent the client all its events up to and including `revision`.
     pub(super) fn is_past(&self, revision: u64) -> bool {
         self.request.from > Some(revision)
     }
 
-    /// Whether a progress notification at `revision` is safe: it must not be older than the last
-    /// response, or the client would resume too early.
+    /// Whether the client may be told that this watch has progressed to `revision`. A revision
+    /// below that of the last response is unsafe: a client that reconnects would resume from there,
+    /// and get events twice.
     pub(super) fn may_report_progress_at(&self, revision: u64) -> bool {
         self.sent_revision <= revision
     }
 
-    /// Whether the next revision that the watch has to deliver is `revision + 1`.
+    /// Whether this watch has delivered all changes up to `revision`, and `revision + 1` is next.
     pub(super) fn is_at(&self, revision: u64) -> bool {
         self.request.from == Some(revision + 1)
     }
 
-    /// Whether the watch should send a periodic progress notification.
+    /// Whether the client should get a progress notification for this watch: it has set
+    /// `progress_notify`, and the watch has had no events for a whole interval.
     pub(super) fn is_progress_due(&self) -> bool {
         self.is_progress_due
     }
 
-    /// Notes that the daemon has confirmed the subscription. A watch without a start revision
-    /// begins after `revision`.
+    /// Notes that the daemon has started this watch while the store was at `revision`. If the
+    /// client gave no start revision, the watch begins at `revision + 1`.
     pub(super) fn on_begun(&mut self, revision: u64, node: &NodeHandle) {
         self.request.continues = node.settings.may_continue;
         self.is_running = true;
@@ -136,19 +142,21 @@ impl EtcdWatchState {
         }
     }
 
-    /// Moves the watch's position past `revision`, up to which it has no more changes to send.
+    /// Notes that the watch has no more changes to send up to and including `revision`, so that it
+    /// continues after that revision.
     pub(super) fn advance(&mut self, revision: u64) {
         self.request.from = self.request.from.max(Some(revision + 1));
     }
 
-    /// Notes that the events of `revision` were dropped for lack of memory, so that the watch
-    /// resumes at that revision.
+    /// Notes that this watch's events at `revision` were dropped because they could not be
+    /// buffered. The watch will resume at that revision.
     pub(super) fn on_missed(&mut self, revision: u64) {
         self.advance(revision.saturating_sub(1));
     }
 
-    /// Pauses the watch, and discards the events of a partly received revision. Returns the
-    /// subscription, which the caller must cancel.
+    /// Marks the watch as not receiving events until it subscribes again, and discards any partly
+    /// received revision. Returns the id of its subscription at the daemon, which the caller must
+    /// cancel.
     pub(super) fn pause(&mut self) -> Option<WatchFeedRequestId> {
         self.is_running = Default::default();
         self.pending = Default::default();
@@ -156,13 +164,16 @@ impl EtcdWatchState {
     }
 
     pub(super) fn on_tick(&mut self) {
-        // Notify only clients that set `progress_notify`: others mistake any response for an event.
+        // A progress notification is due if the watch has sent no event for a whole interval. The
+        // client must have set `progress_notify`, because other clients mistake any response for an
+        // event.
         self.is_progress_due = self.wants_progress && self.quiet_ticks > 0;
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
     }
 
-    /// Handles one line of events from the daemon. The events of a revision are collected until its
-    /// last line (`more` is false), and then sent together.
+    /// Handles one message with events for this watch from the daemon. A revision may span several
+    /// messages, in which `more` is true for all but the last. Its events are collected, and sent
+    /// to the client together.
     pub(super) async fn on_events(
         &mut self,
         events: Vec<Event>,
@@ -170,8 +181,8 @@ impl EtcdWatchState {
         node: &Arc<NodeHandle>,
         sink: &mut ResponseSink,
     ) -> Result<(), Status> {
-        // Skip events before the watch's position. A follower may apply a write after a watch has
-        // begun at a later revision.
+        // Skip events that are older than the watch's next revision. They occur on a lagging
+        // follower, which may apply a write after a watch was created at a later revision.
         if Some(revision) < self.request.from {
             return Ok(());
         }
@@ -188,8 +199,8 @@ impl EtcdWatchState {
             return (*bytes <= ANSWER_BYTES_MAX).then_some(()).ok_or_else(too_long);
         }
         let (mut events, _) = std::mem::take(&mut self.pending);
-        // As in etcd, events at the compaction revision have no previous values: the compaction
-        // removed the values that this revision replaced.
+        // If the history is compacted up to exactly this revision, remove the events' previous
+        // values. etcd has none in that case, because its compaction deletes them.
         if self.replay_start == Some(revision)
             && events.iter().any(|event| event.prev_kv.is_some())
             && Box::pin(kv::is_compacted(&CallContext::new(node, TIMEOUT), revision - 1)).await?
@@ -226,8 +237,8 @@ impl EtcdWatchState {
         sink.push(&self.response(node));
     }
 
-    /// Builds the watch's next response, without events, at the revision before its position, and
-    /// records that revision as sent.
+    /// Builds a response without events for this watch. Its header has the revision up to which the
+    /// watch has no more changes to send. That revision is recorded in `sent_revision`.
     fn response(&mut self, node: &NodeHandle) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
         self.sent_revision = revision;
