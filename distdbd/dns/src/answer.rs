@@ -225,8 +225,9 @@ impl<'a> ZoneLookup<'a> {
     /// Writes up to `records_max` randomly chosen records to the DNS answer.
     ///
     /// If they don't all fit, this returns an error, and writes a subset that is always the same
-    /// for one client. A random subset would make HAProxy treat the omitted servers as stopped.
-    /// Adding or removing a service instance changes about one record of the subset.
+    /// for one client. HAProxy takes a missing record for a stopped server, so with a random subset
+    /// its servers would keep going down and up. Adding or removing a service instance changes
+    /// about one record of the subset.
     fn write_sample(
         &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,

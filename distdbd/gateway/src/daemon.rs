@@ -226,8 +226,9 @@ impl DaemonConnection {
     }
 }
 
-/// Whether the node is not ready for a reason of its own: it knows a leader, or it has stalled.
-/// Unlike during an election, another member may then serve clients better.
+/// Whether the node is not ready although it knows a leader, or is not ready and has stalled. The
+/// cause is then the node's own state rather than an election, so another member may serve clients
+/// better.
 pub(crate) fn is_unfit(status: &Status) -> bool {
     !status.ready && (status.leader.is_some() || status.progress == Some(MemberProgress::Stalled))
 }

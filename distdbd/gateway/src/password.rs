@@ -42,8 +42,8 @@ pub(crate) fn hash_like(password: &str, start: Option<&str>) -> String {
     parts.format_for_version(Version::TwoB)
 }
 
-/// Rewrites a bcrypt hash that a client has supplied in the `$2b$` format, so that it equals the
-/// hash that a login computes. Returns `None` if the hash is malformed, or its cost is not allowed.
+/// Converts a client's bcrypt hash to the `$2b$` format, so that it equals the hash that a login
+/// computes. Returns `None` if the hash is malformed, or its cost is not allowed.
 pub(crate) fn adopt(hash: &[u8]) -> Option<String> {
     Some(parse(str::from_utf8(hash).ok()?)?.format_for_version(Version::TwoB))
 }

@@ -40,7 +40,7 @@ pub(crate) enum MethodAuthRequirement {
     Root,
 }
 
-/// Fails unless the client is logged in, or has the role root, if `rule` requires that. As in etcd,
+/// Fails unless the client meets `rule`, which may require a login or the role `root`. As in etcd,
 /// the check works even if the cluster has no majority.
 pub(crate) async fn require(
     context: &CallContext,

@@ -74,8 +74,8 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
         // A batched read returns a cut page if the batch has reached its size limit. In that case,
-        // read the key again without batching. Fetching only the rest of the page could fail,
-        // because its revision may be compacted by then.
+        // read the key again in its own request, where one key always fits. Fetching only the rest
+        // of the page could fail, because its revision may be compacted by then.
         && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
@@ -156,7 +156,7 @@ fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
 
 async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutResponse, Status> {
     // Send the put as a transaction, which the daemon accepts only for keys in raft mode. A plain
-    // `put` request would also write keys of the other replication modes.
+    // `put` request would also write keys in broadcast or causal mode.
     let transaction = Transaction::of([put_step(&request)?]);
     let mut done: Transacted = match context.request(Request::Transact(transaction)).await {
         Ok(done) => done,

@@ -48,7 +48,8 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
 /// must have checked that the gateway listens on loopback, and requires no client certificate.
 pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
     // Clients are restricted if etcd's authentication is enabled, or if the gateway's Unix user is
-    // no administrator. Listing the roles tests both, because only an administrator may do that.
+    // not an administrator. Listing the roles tests both: only an administrator may do that, and
+    // the answer says whether authentication is enabled.
     let is_restricted =
         match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
             Ok(facts) => facts.enabled,

@@ -25,7 +25,7 @@ pub(super) struct MigratedEtcdAccounts {
 }
 
 /// Copies the etcd users and roles that `client` may see. `login` is the name and password with
-/// which `client` has logged in. etcd reveals no passwords, so this is the only one that is copied.
+/// which `client` has logged in. etcd reveals no passwords, so no other user keeps a password.
 pub(super) async fn copy(
     client: &Client,
     login: Option<(&str, &str)>,

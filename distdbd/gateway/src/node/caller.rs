@@ -29,7 +29,7 @@ pub(crate) struct ClientIdentity {
 
 impl CallPrincipal {
     /// Returns the etcd user whose permissions the daemon must check; `None` for the gateway's own
-    /// requests. Each call also restarts the idle time after which the client's token expires.
+    /// requests. Calling this also counts as a use of the client's token, which delays its expiry.
     pub(crate) fn user(&self) -> Option<EtcdUser> {
         match self {
             Self::Gateway => None,

@@ -13,9 +13,9 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 
 /// For this long after the leader is lost, new calls wait for the next leader instead of failing.
 ///
-/// When the leader crashes, its clients reconnect to other members during the election. Refusing
-/// them would end their watches. etcd needs no such wait: its members notice the crash later, and
-/// so still accept those clients.
+/// When the leader crashes, its clients reconnect to other members. Those notice the crash at once,
+/// so they have no leader when the clients arrive, and a refusal would end the clients' watches.
+/// etcd needs no such wait, because its members still believe in the old leader at that point.
 const FAILOVER_GRACE: Duration = Duration::from_millis(500);
 
 /// If the daemon's last status is older than this, a new call that requires a leader waits for a

@@ -79,7 +79,7 @@ fn text_from(bound: &[u8]) -> Option<String> {
 /// Returns the smallest character whose UTF-8 encoding is greater than `bytes`. A binary search
 /// works because UTF-8 preserves the order of characters.
 fn first_letter_above(bytes: &[u8]) -> Option<char> {
-    // Search all code points. Surrogates (U+D800 to U+DFFF) are no valid `char`, so treat them as
+    // Search all code points. A surrogate (U+D800 to U+DFFF) is not a valid `char`, so treat it as
     // U+E000, which keeps the order.
     let letter = |number| char::from_u32(number).unwrap_or('\u{e000}');
     let mut low = 0;

@@ -36,8 +36,8 @@ const READ_BYTES_MIN: usize = 1024 * 1024;
 /// When unsent responses take this many times their memory limit, a connection may be closed if any
 /// one of its responses stalls, even if the client reads the others.
 ///
-/// Memory can grow that far because short reads don't wait for the limit. So a client can send them
-/// faster than it reads the responses.
+/// Memory can grow that far because short reads don't wait for the limit, so a client can send such
+/// requests faster than it reads the responses.
 const OVERRUN_FACTOR: usize = 8;
 
 /// Unsent responses, usually those of one connection, whose progress decides whether their client

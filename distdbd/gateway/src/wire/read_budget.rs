@@ -14,8 +14,8 @@ use crate::wire::backlog::UnsentResponseBacklog;
 /// allowing more at a time would not make them faster.
 const LONG_BYTES: u32 = 128 * 1024 * 1024;
 
-/// The memory that all smaller range reads together may reserve, such as the pages of a Kubernetes
-/// list. They have their own budget, so that they don't queue behind large reads.
+/// The memory that all short range reads, such as the pages of a Kubernetes list, may reserve
+/// together. They have their own budget, so that they don't queue behind large reads.
 const SHORT_BYTES: u32 = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: u32 = SHORT_BYTES / 4;
 

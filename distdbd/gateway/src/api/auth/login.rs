@@ -36,8 +36,9 @@ pub(crate) async fn authenticate(
         return Err(Status::AUTH_NOT_ENABLED);
     };
     let _counted = LOGINS.hold(1, LOGINS_MAX).ok_or(Status::TOO_MANY_REQUESTS)?;
-    // Truncate an overlong name or password, so that a queued login holds little memory. The result
-    // is still too long to be valid, so the outcome of the login is the same.
+    // Truncate an overlong name or password, so that a queued login holds little memory. The
+    // outcome is the same: the name is still too long to be valid, and bcrypt ignores all but the
+    // first 72 bytes of a password.
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }

@@ -44,7 +44,8 @@ struct LoginRateLimiter {
 }
 
 /// A login in progress. It counts as a failed guess from the start, so that a client can't evade
-/// the rate limit by disconnecting. [`Self::forgive`] undoes that when the login succeeds.
+/// the rate limit by disconnecting. [`Self::forgive`] undoes that, for example when the login
+/// succeeds.
 pub(super) struct LoginAttempt {
     forgiven_at: &'static Mutex<Instant>,
     _permit: SemaphorePermit<'static>,
