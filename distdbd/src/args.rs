@@ -379,9 +379,11 @@ fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
-/// The default of `--seat-after`: long enough for a voter's machine to reboot.
+/// The default of `--seat-after`, the time after which an absent voter is replaced by another
+/// member. It is long enough for the voter's machine to reboot.
 const SEAT_AFTER: Duration = Duration::from_secs(600);
-/// The default of `--seat-after` after a clean stop: long enough for the daemon to restart.
+/// The default of `--seat-after` for a voter that has stopped cleanly: how long it may be absent
+/// before another member replaces it as a voter. It is long enough for the daemon to restart.
 const SEAT_AFTER_STOP: Duration = Duration::from_secs(5);
 
 impl DaemonArgs {

@@ -153,8 +153,8 @@ impl SocketDir {
             .filter(|directory| directory.exists())
             .try_for_each(check_owner)
         {
-            // A packaged node runs as its own user, but only root can read its settings to check
-            // them. So a directory of another user need not be an error here.
+            // Only warn root about a directory of another user. A packaged daemon runs as its own
+            // user, but this check is run by root, because only root can read the settings.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }
@@ -179,7 +179,8 @@ fn create_like(directory: &Path, former: &Metadata) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).create(directory)?;
     let mut mode = former.mode();
     if lchown(directory, None, Some(former.gid())).is_err() {
-        // The directory now has a different group, so give that only the permissions of "other".
+        // The former group could not be set. Don't give its permissions to the directory's actual
+        // group: give that group only what all other users have.
         mode = (mode & !0o070) | ((mode & 0o007) << 3);
     }
     fs::set_permissions(directory, fs::Permissions::from_mode(mode))
@@ -228,7 +229,8 @@ fn check_lock_file(file: &Path) -> anyhow::Result<()> {
 
 /// Replaces the content of `file` with `line`. A link at that path is replaced, not followed.
 pub(crate) fn publish(file: &Path, line: &str) -> io::Result<()> {
-    // Keep an existing regular file, because a full disk may have no space for a new one.
+    // Overwrite a regular file in place, because a full disk may have no space for a new one.
+    // Remove anything else first, including a file with other hard links.
     let is_plain = file.symlink_metadata().is_ok_and(|found| found.is_file() && found.nlink() == 1);
     if !is_plain {
         let _ = fs::remove_file(file);

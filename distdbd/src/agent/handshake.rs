@@ -47,13 +47,14 @@ pub(crate) struct AgentHello {
     /// If the agent is enrolled: its cluster, and the index of the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
-    /// Sent instead of `claim` if the agent has already used or ignored its token. It lets an agent
-    /// whose enrolment has ended enrol again with the same key.
+    /// Proof of a token that the agent has used before, or has ignored because it was already
+    /// enrolled. It is sent instead of `claim`, and only lets an agent whose enrolment has ended
+    /// enrol again with the same key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
-    /// The number of clients that the agent has at its current member, if it is looking for a
-    /// better member.
+    /// Set if the agent wants to move here from another member: the number of its clients, so that
+    /// this member can check that it has space for all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clients: Option<usize>,
 }
@@ -94,8 +95,8 @@ pub(crate) struct StoredAgentEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
-    /// The invitation of the last token that the agent has used, or ignored because it was already
-    /// enrolled.
+    /// Identifies the agent's last token, so that the token is not used as a new one again. The
+    /// agent has either enrolled with that token, or ignored it because it was already enrolled.
     pub(crate) invitation: Option<InvitationId>,
     pub(crate) secret: AgentSharedSecret,
     pub(crate) members: Arc<[Member]>,

@@ -22,7 +22,7 @@ use crate::agent::handshake::{
 use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
 
-/// The maximum number of addresses that the one-line summary lists.
+/// The maximum number of addresses in the one-line message that says why the agent has no link.
 const SUMMARY_ADDRESSES_MAX: usize = 5;
 
 const NO_MEMBER: &str = "is connected to no member";

@@ -46,8 +46,9 @@ use crate::join::proof;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// The initial pause between checks while a handshake waits for the Raft log. The pause grows,
-/// because hundreds of handshakes may be waiting.
+/// An agent's handshake polls until this member has applied the Raft entries that decide on the
+/// agent. This is the first polling interval. It grows, because hundreds of handshakes may be
+/// polling.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// How long a link stays open after the driver has stopped, to deliver the last replies.
@@ -58,27 +59,29 @@ const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
-    /// The time of the last applied log entry. Only this time may end an enrolment: `now` can run
-    /// ahead if the leader stalls on entries that this node lacks.
+    /// The timestamp of the last applied Raft entry. Only this time may expire an agent's
+    /// enrolment. `now` is unsafe for that: it can run ahead if the leader stalls on entries that
+    /// this node lacks.
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
     version: u32,
     /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
-    /// The time of the last update that found `is_fresh` true, or changed it to false.
+    /// When this node was last ready and in contact with a leader (`is_fresh`). The wait for an
+    /// election is measured from this time.
     fresh_at: Option<Time>,
-    /// Whether agents should stay with this node: it is fresh, or only waits for an election. If
-    /// all agents searched for another member during an election, their handshakes would delay both
-    /// the election and the lease renewals after it.
+    /// Whether agents should stay connected to this node. True if `is_fresh`, and also during a
+    /// short wait for a new leader. Otherwise all agents would reconnect during an election, and
+    /// their handshakes would delay the election and the lease renewals after it.
     keeps_agents: bool,
     is_leaving: bool,
     turned_away: TurnedAwayAgents,
 }
 
 impl AgentRegistry {
-    /// Returns a fact for `explain` about each agent that was recently refused, or waits for its
-    /// name to become free.
+    /// Returns the findings that `distdbctl explain` shows about agents that this member has
+    /// recently refused, including those whose name another agent still holds.
     pub(crate) fn turned_away(&self) -> Vec<Fact> {
         self.turned_away.facts(|name, key| self.agents.get(name, key, self.now).is_some())
     }
@@ -237,8 +240,9 @@ impl MemberSideAgentServer {
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                // A token that the agent has already used or ignored may only restore its former
-                // enrolment. It must not undo a revocation.
+                // Find the invitation with which the agent may enrol. A new token (`claim`) counts
+                // if its proof is valid. An old token (`used_claim`) may only restore the agent's
+                // former enrolment, so that it can't undo a revocation.
                 let proven =
                     |claim: &AgentTokenClaim| self.prove(claim, binding).map(|_| claim.invitation);
                 let returns_with = |shown| agents.invitation_for_return(request, shown, now);
@@ -275,8 +279,9 @@ impl MemberSideAgentServer {
         let AgentEnrolRequest { name, key, invitation, .. } = request;
         let (reason, is_final) = match verdict {
             AgentVerdict::AwaitsName { is_returning } => {
-                // The name may stay taken for long, so don't keep the handshake open. The agent
-                // will retry.
+                // Another agent holds the name. Propose to replace that agent if that is allowed.
+                // The name may stay taken for long, so refuse for now instead of waiting; the new
+                // agent will retry.
                 if registry.agents.replaceable(request, registry.now).is_some() {
                     self.propose(request.clone());
                 }
@@ -312,8 +317,10 @@ impl MemberSideAgentServer {
         self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
-    /// Proposes to renew an enrolment if a renewal is due, with `secret` as the new shared secret.
-    /// To keep both current secrets valid, pass the older one.
+    /// Proposes a Raft entry that keeps an agent's enrolment from expiring, if one is due.
+    ///
+    /// `secret` becomes the newer of the two secrets that the agent shares with the cluster. To
+    /// renew without invalidating either, pass the older of the two.
     fn renew(
         &self,
         known: &AgentEnrolment,
@@ -368,9 +375,12 @@ impl MemberSideAgentServer {
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // Rotate the shared secret only after the agent has confirmed the newest one, or the
-            // agent would have no valid secret left. While this node is out of date, it can't send
-            // that secret. It then renews without rotating, so that the agent does not expire.
+            // Renew the enrolment. A new shared secret invalidates the oldest, so generate one only
+            // if the agent has confirmed the newest. Otherwise the agent could be left without a
+            // valid secret.
+            //
+            // A node that is out of date sends no secret, and so gets no confirmation. It renews
+            // with an existing secret, so that the agent does not expire.
             if confirmed_secret == Some(roster.1) {
                 self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
             } else if !is_fresh {
@@ -386,8 +396,9 @@ const NOT_FINALIZED: &str = "another agent has this name; to replace it, run dis
 const TOKEN_IS_FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";
 
-/// Serves the agent's clients until the agent confirms a shared secret, and returns that secret.
-/// Sets `is_full` if this member refuses a client that another member might accept.
+/// Serves the agent's clients until the agent acknowledges a shared secret that this member has
+/// sent, and returns that secret. Sets `is_full` if a client is refused because the agent's role
+/// has no connections left on this member.
 async fn serve_clients(
     tunnel: &mut AgentTunnel,
     clients: &AgentClientAcceptor,

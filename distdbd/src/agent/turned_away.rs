@@ -12,12 +12,15 @@ use tokio::time::Instant;
 /// How often a permanently refused agent contacts the members again, to show that it still runs.
 pub(super) const REMINDER_PAUSE: Duration = Duration::from_secs(30);
 
-/// How long a permanently refused agent stays listed after its last attempt.
+/// How long `distdbctl explain` lists a permanently refused agent after its last attempt to
+/// connect.
 const REFUSAL_KEPT_FOR: Duration = REMINDER_PAUSE.saturating_mul(2);
-/// How long an agent that waits for its name stays listed. Such an agent retries more often.
+/// How long `distdbctl explain` lists an agent that was refused because another agent has its name.
+/// This can be short, because the refused agent retries every few seconds.
 const WAIT_KEPT_FOR: Duration = Duration::from_secs(15);
 
-/// The maximum number of listed agents. More would only fill the screen.
+/// The maximum number of refused agents that `distdbctl explain` lists. More would only fill the
+/// screen.
 const AGENTS_MAX: usize = 32;
 
 /// For each recently refused agent: the text that `explain` shows, and when the entry expires.

@@ -33,13 +33,14 @@ use crate::agent::turned_away::REMINDER_PAUSE;
 use crate::disk::agent_dir::AgentDir;
 use crate::process::DaemonError;
 
-/// The bounds of the pause between searches for a member. The pause grows with the length of the
-/// outage, because all agents search at the same time.
+/// The bounds of an agent's pause between attempts to find a member to connect to. The pause grows
+/// during an outage, so that the retries of all agents don't overload the members.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// The longest pause between searches for a better member while the agent has a link. If there is
-/// no leader, the members' capacity for handshakes is better spent on returning voters.
+/// While its member is out of date or full, an agent searches for a better one, with pauses that
+/// grow up to this limit. The limit is high because, without a leader, the agents' handshakes
+/// compete with those of voters that reconnect.
 const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The pause before trying again to save the enrolment after a disk error.
@@ -104,11 +105,11 @@ impl AgentUplink {
         }
     }
 
-    /// After a permanent refusal, keeps contacting all members, so that their `explain` lists this
-    /// agent. Returns a link once an unused token has enrolled the agent again.
+    /// Runs after the cluster has refused this agent permanently. Keeps contacting all members, so
+    /// that `distdbctl explain` on each of them lists the agent. Returns a link once a new token
+    /// has enrolled the agent again.
     ///
-    /// A welcome for the old enrolment is ignored: it can only come from a member that has missed
-    /// the revocation.
+    /// A member that accepts the old enrolment has missed the revocation, and is ignored.
     async fn remind_members(&mut self) -> AgentToMemberLink {
         let known = self.credentials.enrolled.clone().expect("a new agent exits instead");
         let refused = (known.cluster, known.index);
@@ -250,9 +251,10 @@ impl AgentUplink {
         self.update_enrolment(Some(enrolled));
     }
 
-    /// Stores the member list and the secret that an up-to-date member has sent. This message
-    /// confirms that the agent is enrolled. So an unused token is marked as used, or it could undo
-    /// a later revocation.
+    /// Stores the member list and the shared secret that an up-to-date member has sent.
+    ///
+    /// Receiving them proves that the agent is already enrolled, so its token is also marked as
+    /// used. An unused token would let the agent enrol again after a later revocation.
     fn on_roster(&mut self, members: Arc<[Member]>, secret: AgentSharedSecret) {
         let Some(known) = self.credentials.enrolled.clone() else { return };
         let token = self.credentials.token.as_ref().filter(|token| token.cluster == known.cluster);

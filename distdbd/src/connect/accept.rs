@@ -41,8 +41,8 @@ const JOIN_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Refused connections are logged at most once per this interval, since anybody can cause them.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How many denied invitations are logged per [`REFUSAL_LOG_INTERVAL`] despite that rate limit. An
-/// operator is usually waiting for the outcome of each.
+/// The maximum number of denied requests to join that are logged per [`REFUSAL_LOG_INTERVAL`]. It
+/// is higher than for other refusals, because an operator is usually waiting for the outcome.
 const DENIALS_LOGGED_MAX: u32 = 16;
 
 /// Accepts connections on the peer port until the process ends, and spawns a task for each

@@ -34,11 +34,12 @@ use crate::join::own_address::AddressDetection;
 use crate::join::seeds::JoinSeeds;
 use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 
-/// The pause between two rounds of address checks.
+/// The pause between two rounds of checking that peers can reach this node's advertised address.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// While the address check fails, the pause between rounds is at least this long per member. This
-/// limits the load if one member can dial nobody, and all others therefore keep asking everyone.
+/// While a peer can't reach the advertised address, each check asks all members. The pause between
+/// checks is then at least this time multiplied by the number of members. That limits the load when
+/// one member can dial nobody, which makes the checks of all others fail.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(100);
 
 /// How often the seeds' host names are resolved again. The routes to the seeds determine which of
@@ -99,8 +100,8 @@ impl AddressMonitor {
             let unchecked = |state| detected.filter(|_| state == AddressState::Unchecked);
             shared.addresses.set_unchecked(unchecked(state).map(|address| address.ip()));
             if self.detection.is_some() || members > 0 {
-                // Stop resolving the seeds once there is a link: a linked member can be asked
-                // instead.
+                // Resolve the seeds' names, to ask the seeds whether they can reach this node. Give
+                // up as soon as a member is connected, because that member can be asked instead.
                 let seeds = tokio::select! {
                     biased;
                     _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),

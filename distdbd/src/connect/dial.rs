@@ -39,7 +39,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// assumed to be unable to reach this node.
 const ANSWERS_WITHOUT_LINK_MAX: u32 = 3;
 
-/// The minimum pause after a successful handshake, which gives the link time to come up.
+/// After a successful handshake with a member, wait at least this long before dialling it again.
+/// The link may still be coming up, for example because that member has to dial back.
 const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 
 /// Each member beyond this number adds [`PAUSE_PER_MEMBER`] to the minimum pause between attempts.
@@ -48,28 +49,31 @@ const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 const SMALL_CLUSTER_MEMBERS: usize = 8;
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// After this many attempts, an absent non-voter or a seed may be dialled at a slower rate.
+/// The number of attempts to dial an absent non-voter or a seed at the normal rate, before a longer
+/// pause between attempts applies.
 const EAGER_ATTEMPTS: u32 = 10;
-/// The pause between slow retries to an absent non-voter is this time multiplied by the number of
-/// absent members. So all of them together cost ten attempts a second.
+/// Absent non-voters are dialled rarely: the pause for each is this time multiplied by the number
+/// of absent members. So the node makes at most ten such attempts a second in total.
 const PAUSE_PER_ABSENT_MEMBER: Duration = Duration::from_millis(100);
 
-/// The pause between attempts at a seed while only non-voters are absent.
+/// The pause between attempts to dial a `--join` address while there is a leader and all voters are
+/// connected. Finding the missing non-voters is not urgent.
 const SEED_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct DialState {
     address: String,
-    /// Whether to keep dialling after a failure. This is false, for example, for a new member that
-    /// has asked to be dialled before this node has heard of it.
+    /// Whether to dial this peer again after a failed attempt. It is false, for example, if the
+    /// peer has asked to be dialled, but is not in this node's member list yet.
     is_wanted: bool,
     phase: DialPhase,
     pause: Duration,
     /// The number of consecutive handshakes that succeeded without resulting in a link.
     answers_without_link: u32,
     was_linked: bool,
-    /// Set if the target need only be dialled rarely: the longer pause, and the number of attempts
-    /// since this was set.
+    /// Set if reaching this peer is not urgent, as for a non-voter. It holds the longer pause
+    /// between attempts, and counts the attempts: that pause applies after [`EAGER_ATTEMPTS`] of
+    /// them.
     slow_retry: Option<(Duration, u32)>,
     /// The error of the latest attempt, or an empty string. A repeated error is not logged again.
     last_error: String,
@@ -140,8 +144,9 @@ impl PeerDialler {
         None
     }
 
-    /// Whether this node has not joined yet, and its attempts at all targets except `seed` have
-    /// failed. One denial alone is not final, because a stranger may answer at any one address.
+    /// Whether this node has not joined a cluster yet, and has also failed at every address other
+    /// than `seed`. Only then is a denial from `seed` final, because a single address may belong to
+    /// an unrelated node.
     fn have_other_seeds_failed(&self, seed: &DialTarget) -> bool {
         !self.has_joined()
             && self
@@ -154,7 +159,7 @@ impl PeerDialler {
         self.shared.view.borrow().hello.cluster.is_some()
     }
 
-    /// Updates the members and seeds to dial from the current view of the cluster.
+    /// Updates the set of members and seeds that this node dials, to match its view of the cluster.
     fn update_targets(&mut self) {
         let view = self.shared.view.borrow_and_update().clone();
         let has_joined = view.hello.cluster.is_some();
@@ -186,9 +191,11 @@ impl PeerDialler {
             let now = Instant::now();
             let phase = match &target {
                 DialTarget::Member(id) if is_linked(id) => DialPhase::Linked(now),
-                // Delay the seeds, so that the members' own addresses are tried first.
+                // A member dials the seeds only as a fallback, so let it try the members' known
+                // addresses first.
                 DialTarget::Seed(_) if has_joined => DialPhase::Waiting(now + PAUSE_MAX),
-                // This member has the smaller id, so it will most likely dial without being asked.
+                // Of two nodes, the one with the smaller id opens the link. Here that is the other
+                // member, so give it time to dial before asking it to.
                 DialTarget::Member(id) if !view.hello.is_dialler_to(*id) => {
                     DialPhase::Waiting(now + size_pause)
                 }
@@ -209,8 +216,9 @@ impl PeerDialler {
         self.update_slow_retries();
     }
 
-    /// Decides which targets need only be dialled rarely. While there is a leader, these are the
-    /// non-voters, and the seeds if no voter is absent.
+    /// Decides which peers are dialled at a slower rate because reaching them is not urgent. While
+    /// there is a leader, these are the non-voters, and the seeds if all voters are connected. The
+    /// leader itself does not slow down for a member that it has never been connected to.
     fn update_slow_retries(&mut self) {
         let view = self.shared.view.borrow();
         self.shared.link_errors.retain(|node| view.members.contains_key(node));
@@ -263,8 +271,8 @@ impl PeerDialler {
     fn on_tried(&mut self, target: DialTarget, outcome: Result<(), HandshakeError>) {
         let has_joined = self.has_joined();
         let Some(state) = self.targets.get_mut(&target) else { return };
-        // A successful handshake does not always make a link: if the member has the smaller id, it
-        // still has to dial back.
+        // Note whether the dialled member still has no link. That can be so even after a successful
+        // handshake: a member with a smaller id opens the link itself, by dialling back.
         let awaited = match target {
             DialTarget::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
             DialTarget::Member(_) | DialTarget::Seed(_) => None,
@@ -280,7 +288,8 @@ impl PeerDialler {
         if let (Some(peer), Err(HandshakeError::Io(error))) = (awaited, &outcome)
             && error.kind() == std::io::ErrorKind::ConnectionRefused
         {
-            // If the driver's queue is full, the next attempt reports the closed port again.
+            // Report that the member's port is closed. If the queue is full, the report is dropped,
+            // and the next failed attempt repeats it.
             let _ = self.shared.inputs.try_send(PeerInput::PortClosed(peer));
         }
         let has_failed = outcome.is_err();
@@ -343,8 +352,9 @@ impl PeerDialler {
             let outcome = match target {
                 DialTarget::Seed(_) => join::request_any(&address, &seeds, &shared).await,
                 DialTarget::Member(node) => match dial_member(node, &address, &shared).await {
-                    // The member that admitted this node may have failed before it informed the
-                    // dialled member. Ask to join again there.
+                    // The dialled member does not know this node. The member that admitted this
+                    // node may have crashed before it told the others, so ask the dialled member to
+                    // admit it again.
                     Err(HandshakeError::RefusedBy(refused))
                         if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
                     {

@@ -31,8 +31,8 @@ impl PeerPortRebinder {
     /// Returns `None` if `listen` is a fixed IP address, loopback or a wildcard, so that the
     /// listener never has to move.
     pub(crate) fn new(listen: &str, bound: SocketAddr, file: PathBuf) -> Option<Self> {
-        // A link-local address with an interface name counts as a host name, because the interface
-        // gets a new index if it is recreated.
+        // A fixed address never needs rebinding. A link-local address with an interface name is not
+        // fixed, because the interface gets a new index if it is recreated.
         let is_fixed = listen.parse::<SocketAddr>().is_ok()
             || address::is_loopback(listen)
             || bound.ip().to_canonical().is_unspecified();
@@ -71,11 +71,13 @@ impl PeerPortRebinder {
         }
     }
 
-    /// Resolves the host name, and binds one of its addresses. Returns `None` if the bound address
-    /// is still valid.
+    /// Resolves the host name of `--listen`, and returns a new listener on one of its addresses.
+    /// Returns `None` if the name still resolves to the bound address, and the machine still has
+    /// that address.
     async fn rebind(&mut self) -> io::Result<Option<TcpListener>> {
         let mut found = address::look_up_own(&self.name).await?;
-        // Check all of the name's addresses, because their order may differ in each DNS answer.
+        // Keep the listener if its address is anywhere in the DNS answer, since the order of the
+        // addresses may change with each look-up.
         if found.contains(&self.bound) && self.is_local() {
             return Ok(None);
         }
@@ -103,8 +105,8 @@ impl PeerPortRebinder {
     }
 }
 
-/// Whether another node may be trying to reach this one. If not, the DNS look-up is skipped, so an
-/// idle, healthy node makes none.
+/// Whether another node may be trying to connect to this one. Only then is the host name of
+/// `--listen` resolved again, so that an idle, healthy node makes no DNS look-ups.
 fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
     // The view also changes when an invitation is created, after which a new node will dial.

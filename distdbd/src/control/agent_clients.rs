@@ -101,7 +101,8 @@ impl ConnectedAgent {
     }
 }
 
-/// Connects the clients of agents to the driver.
+/// Accepts the client connections that agents relay to this member, and passes their requests to
+/// the event loop.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentClientAcceptor {
     pub(crate) node: NodeName,
@@ -116,8 +117,9 @@ impl AgentClientAcceptor {
         self.budget.agent_connection(agent.account(), &agent.role)
     }
 
-    /// Whether the agent's role may have `clients` more clients on this node. Each client counts as
-    /// two connections.
+    /// Whether the connection limit of the agent's role allows `clients` more clients on this node.
+    /// A relayed client takes two connection permits: one for its stream in the tunnel, and one as
+    /// a client.
     pub(crate) fn admits(&self, agent: &ConnectedAgent, clients: usize) -> bool {
         self.budget.admits(&agent.role, clients.saturating_mul(2))
     }

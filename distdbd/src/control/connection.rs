@@ -30,8 +30,9 @@ use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::transport::{ClientReadHalf, ClientWriteHalf};
 use crate::control::user_lookup::UnixPeerCredentials;
 
-/// The longest wait for a request permit or for memory. A request without a timeout also waits this
-/// long for a list permit.
+/// How long a request may wait for memory, or under the limit of open requests, before it is
+/// refused as overloaded. A list request without its own timeout also waits this long under the
+/// limit of concurrent lists.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client has to read its answers after the daemon has stopped reading its requests.
@@ -97,7 +98,7 @@ struct RequestReader {
     user: Arc<User>,
 }
 
-/// What the reader of a connection does next.
+/// The next step of the task that reads a client's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadLoopAction {
     Read,
@@ -105,7 +106,8 @@ enum ReadLoopAction {
     Finish,
     /// Stop reading, send the remaining answers, and close the connection.
     Close,
-    /// Close the connection, because other clients need its permit for a large request.
+    /// Close the connection: it is taking too long over a large request, and other clients are
+    /// waiting to send theirs.
     RefuseSlowRequest,
     /// The client has disconnected.
     Leave,
@@ -113,7 +115,8 @@ enum ReadLoopAction {
 
 impl RequestReader {
     async fn run(mut self) {
-        // `read_lines` owns the buffer, so the buffer is freed before any of these waits.
+        // `finish`, `close` and `refuse_slow_request` may wait for the client. The request buffer
+        // takes no memory meanwhile, because it is local to `read_lines`.
         match self.read_lines().await {
             ReadLoopAction::Read | ReadLoopAction::Leave => {}
             ReadLoopAction::Finish => self.finish().await,
@@ -161,8 +164,9 @@ impl RequestReader {
         let RequestBuffer { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
-            // A request without an id must be answered before the next one is handled. Most clients
-            // wait for the answer anyway, so checking only here usually saves this task a wake-up.
+            // A request without an id must be answered before the next one is handled. Wait for
+            // that only now that more input has arrived: usually the answer was written already,
+            // which saves this task a wake-up.
             let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
             if unless_permit_is_needed(permit.as_ref(), pin!(answered)).await.is_none() {
                 return ReadLoopAction::RefuseSlowRequest;
@@ -215,7 +219,8 @@ impl RequestReader {
             Ok(call) => call,
             Err(error) => {
                 let LineError { id, failure, close } = *error;
-                // Wait first, so that a client that reads nothing can't pile up error replies.
+                // Before sending the error, wait until the client's unread replies are within their
+                // memory limit. Otherwise a client that never reads could pile up error replies.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
                 self.decline(line, id, failure).await;
                 return if close { ReadLoopAction::Close } else { self.await_capacity().await };
@@ -224,7 +229,8 @@ impl RequestReader {
         call.user = Some(Arc::clone(&self.user));
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && call.request.is_watch() {
-            // A watch may last forever, so keep the last slot free for a request to cancel one.
+            // Refuse a watch that would reach the connection's limit of open requests. Watches may
+            // last forever, so the client must remain able to send a request that cancels one.
             let failure = overloaded("this connection has too many open watches and requests");
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
@@ -254,8 +260,8 @@ impl RequestReader {
         self.await_capacity().await
     }
 
-    /// Takes all permits that a request needs: memory, and a share of its user's window and time
-    /// slice. `None` if the request must be refused as overloaded.
+    /// Waits until the memory limits and the per-user fairness limits admit a request, and returns
+    /// its permits. Returns `None` if the request must be refused as overloaded.
     async fn await_admission(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         let read_at = Some(Instant::now());
         let request = &call.request;
@@ -273,8 +279,9 @@ impl RequestReader {
         Some(RequestPermits { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
     }
 
-    /// Takes a request's memory, its permit as an open request, and for a list, a list permit.
-    /// Waits for each if necessary. `None` if a wait times out or can't succeed.
+    /// Waits until a request fits under the limits for memory, for open requests and, if it lists
+    /// keys, for concurrent lists. Returns its permits, or `None` if a wait times out or can't
+    /// succeed.
     async fn await_space(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         if call.request.tells() {
             let is_local = call.request.is_local();
@@ -306,8 +313,8 @@ impl RequestReader {
         })
     }
 
-    /// Answers a line with `failure`, without involving the driver. Parsing the line was work, so
-    /// it still counts towards the user's time slice.
+    /// Answers a request line with `failure`, without passing it to the event loop. Parsing the
+    /// line was work, so it still counts towards the user's fair share of processing time.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
         self.reply(id, failure);
         if let Some(_time_slice) = self.flow.share.throttle.time_slice(RequestCost::of(line)).await

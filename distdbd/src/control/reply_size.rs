@@ -7,7 +7,8 @@ use common::ops::scan::Page;
 use common::ops::transaction::StepDone;
 use common::ops::watching::{WatchEvent, WatchLine};
 
-/// A connection with at most this many bytes of answers is served before those with more.
+/// When answers are written, connections with at most this many bytes to send go first, so that
+/// large answers don't delay small ones.
 pub(super) const SHORT_BYTES_MAX: usize = 4 * 1024;
 
 /// The estimated size of a line or an item, without its keys and values.

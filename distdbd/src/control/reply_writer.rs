@@ -18,7 +18,8 @@ use crate::control::transport::ClientWriteHalf;
 /// Lines are collected up to about this size for one write to the socket.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// About how many bytes one flush may add to the queues of clients that read slowly.
+/// About how many bytes of replies may be queued for slow clients each time that the event loop
+/// sends out its replies.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
 /// A line for a client that is not encoded yet. The type is kept small, because one commit may
@@ -26,8 +27,9 @@ pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 #[derive(Debug)]
 pub(crate) enum OutgoingReplyLine {
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
-    /// The fields of a [`WatchLine::Events`]. `bytes` is what the line counts in
-    /// [`ClientFlowControl::watch_bytes`].
+    /// A watch's events, with the fields of [`WatchLine::Events`]. `bytes` is the size of their
+    /// keys and values, which counts towards [`ClientFlowControl::watch_bytes`] until the line is
+    /// written.
     Events {
         id: Option<Id>,
         events: Events,
@@ -36,7 +38,8 @@ pub(crate) enum OutgoingReplyLine {
         mode: Option<Mode>,
         bytes: usize,
     },
-    /// A watch's progress or end line, with what it counts in [`ClientFlowControl::watch_bytes`].
+    /// A line that reports a watch's progress or its end. The number is the size that counts
+    /// towards [`ClientFlowControl::watch_bytes`] until the line is written.
     Watch(Box<WatchLine>, usize),
 }
 
@@ -56,7 +59,8 @@ impl OutgoingReplyLine {
         }
     }
 
-    /// The approximate memory that a watch line takes, which is never 0; `None` for a reply.
+    /// Estimates the memory of this line if it belongs to a watch; the result is at least 1.
+    /// Returns `None` for the reply to a request.
     fn watch_bytes(&self) -> Option<usize> {
         match self {
             Self::Reply(_) => None,
@@ -74,8 +78,8 @@ enum QueuedReplyLines {
     Watch(VecDeque<OutgoingReplyLine>, usize),
 }
 
-/// Encoded lines, with the amounts to subtract from the connection's counters once they are
-/// written.
+/// Reply and watch lines that are encoded for the client's socket. The counts say how much to
+/// subtract from the connection's [`ClientFlowControl`] once the lines are written.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedReplyLines {
     pub(super) bytes: Vec<u8>,
@@ -83,7 +87,8 @@ pub(crate) struct EncodedReplyLines {
     pub(super) requests_without_id: usize,
     pub(super) watch_lines: usize,
     pub(super) watch_bytes: usize,
-    /// What these lines count in [`ClientFlowControl::unread`].
+    /// The bytes that these lines have added to the client's unread memory
+    /// ([`ClientFlowControl::unread`]). They are subtracted once the lines are written.
     unread: usize,
     /// How much of `bytes` was written to the socket.
     sent: usize,
@@ -100,8 +105,8 @@ impl EncodedReplyLines {
         &self.bytes[self.sent..]
     }
 
-    /// Takes the unsent bytes, to be queued. If much of the buffer is unused, they are copied, so
-    /// that the queue does not hold the unused memory.
+    /// Returns the lines that the socket did not accept, so that they can be queued. A buffer with
+    /// much spare capacity is copied instead of moved, so that the queue wastes no memory.
     fn take_unsent(&mut self) -> Self {
         if self.bytes.len() < self.bytes.capacity() / 8 * 7 {
             return Self { bytes: self.unsent().to_vec(), sent: 0, ..*self };
@@ -146,8 +151,9 @@ impl EncodedReplyLines {
         self.encode(|bytes| line.append_to(bytes));
     }
 
-    /// Appends queued lines, and returns the watch lines that don't fit into this block. With ids
-    /// and escapes, encoded watch lines can be many times their estimated size.
+    /// Appends `queued` to this write buffer, and returns any watch lines that are left when it is
+    /// full. Watch lines are encoded only here, and ids and escapes can make them many times their
+    /// estimated size.
     fn append_queued(&mut self, queued: QueuedReplyLines) -> Option<QueuedReplyLines> {
         let unread = self.unread + queued.bytes();
         let mut rest = None;
@@ -220,16 +226,16 @@ impl ReplySender {
         self.queue(QueuedReplyLines::Lines(lines));
     }
 
-    /// Queues a failure that answers no accepted request. It counts as an outstanding request until
-    /// it is written.
+    /// Queues the error reply for a request that was refused before it reached the event loop. The
+    /// request counts as outstanding until the reply is written.
     pub(super) fn refuse(&self, id: Option<Id>, header: Header, failure: Failure) {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
         self.flow.requests_without_id.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
         self.push(OutgoingReplyLine::reply(id, header, Err(failure)));
     }
 
-    /// Moves the first of `lines` to the queue. If that is a watch line, the following watch lines
-    /// move with it, up to [`WRITE_BYTES`].
+    /// Moves the first of `lines` to the queue of lines that wait for the client to read.
+    /// Consecutive watch lines are moved as one batch of about [`WRITE_BYTES`] at most.
     fn push_first(&self, lines: &mut VecDeque<OutgoingReplyLine>) {
         let mut count = 0;
         let mut bytes = 0;

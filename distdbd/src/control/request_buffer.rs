@@ -9,7 +9,8 @@ use crate::control::limits::user_share::PerUserLimits;
 /// The initial size of the buffer, which every connection has, even an idle one.
 const FIRST_BYTES: usize = 1024;
 
-/// A line above this size needs a [`LargeRequestPermit`] while it arrives.
+/// A request line above this size is buffered only with a [`LargeRequestPermit`], which limits how
+/// many clients can send large requests at once.
 const SHORT_LINE_BYTES: usize = 4 * 1024;
 
 /// Bytes that were received but not handled yet.
@@ -19,8 +20,8 @@ pub(super) struct RequestBuffer {
     /// How much of `bytes` was already searched for the end of a line or frame.
     pub(super) searched: usize,
     pub(super) permit: Option<LargeRequestPermit>,
-    /// Whether the permit was taken, and `bytes` was sized, for the large frame at the start of
-    /// `bytes`.
+    /// Whether `bytes` starts with a large binary frame for which `permit` was taken, and for which
+    /// enough capacity was reserved.
     is_sized: bool,
 }
 
@@ -46,8 +47,8 @@ impl RequestBuffer {
             if permit.is_none() {
                 *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
             }
-            // Leave space for the rest of the frame, but for so little of the next request that the
-            // permit can be freed afterwards.
+            // Reserve space for the whole frame, plus only a little of the next request. The permit
+            // for large requests can be released only if few bytes remain after the frame.
             *is_sized = true;
             return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
         }

@@ -140,14 +140,16 @@ impl ControlSocket {
         Ok((socket, ControlListener { current, successors }))
     }
 
-    /// Runs `replay`, during which no request is read. Meanwhile a `.starting` file signals clients
-    /// to hold back their writes. It is a hard link to the socket, so clients can recognise a stale
-    /// one after a crash.
+    /// Runs `replay`, which replays the log at startup. No request is read meanwhile, so a
+    /// `.starting` file tells clients to hold back their writes.
+    ///
+    /// That file is a hard link to the socket, so clients can tell if it is left over from a
+    /// crashed daemon.
     pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
         let path = self.directory.path.join(NAME);
         let mark = path.with_extension("starting");
-        // Errors are ignored: without the mark, a write only waits in the socket, and may end with
-        // an unknown outcome.
+        // Create the `.starting` file, and ignore errors. Without the file, clients merely send
+        // their writes early: those wait in the socket, and may end with an unknown outcome.
         let _ = fs::remove_file(&mark);
         let _ = fs::hard_link(&path, &mark);
         let replayed = replay();

@@ -30,7 +30,8 @@ pub(crate) const CHUNK_BYTES: usize = 16 * 1024;
 /// The size of the read buffer while the client sends little.
 const IDLE_BYTES: usize = 1024;
 
-/// After a client has disconnected, how long its last requests may wait for space in the window.
+/// After a client has disconnected, how long the agent waits for flow control to let it forward the
+/// client's remaining requests.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// A message for one stream of a tunnel.
@@ -78,8 +79,8 @@ impl TunnelStream {
         let space = WINDOW_BYTES - self.inbox().0.len();
         let is_finished = self.inbox().1;
         match piece {
-            // Discard the data, but let the other end send more: a client that is blocked in a
-            // write may never read its last answers.
+            // The stream's input is closed, so discard the data, but still grant credit for it.
+            // Otherwise the client could block in a write, and never read its last answers.
             TunnelStreamMessage::Data(data) if is_finished => {
                 return Ok(Some(TunnelStreamMessage::Credit(data.len())));
             }
@@ -159,8 +160,8 @@ impl TunnelStream {
         let mut owed = 0;
         loop {
             let (bytes, is_finished) = std::mem::take(&mut *self.inbox());
-            // Ignore write errors: the client may have left last requests, which `send_all` still
-            // reads.
+            // Continue if writing to the client fails. It may have sent requests before it
+            // disconnected, and `send_all` must still forward them.
             let _ = writer.write_all(&bytes).await;
             if is_finished {
                 break;

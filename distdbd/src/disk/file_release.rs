@@ -23,13 +23,15 @@ use nix::sys::statvfs::fstatvfs;
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The most removed files that are kept open while they wait to be freed.
+/// The maximum number of deleted files that are queued, still open, for the thread that frees their
+/// disk space gradually.
 const WAITING_MAX: u64 = 128;
-/// Waiting files may use at most the process's descriptor limit divided by this number.
+/// Deleted files stay open until their disk space is freed. Their queue may use at most `1 /
+/// DESCRIPTOR_PARTS` of the process's file descriptors.
 const DESCRIPTOR_PARTS: u64 = 64;
 
-/// Files are freed gradually only while the disk's free space exceeds this multiple of their total
-/// size.
+/// The space of deleted files is freed in small steps only if the disk already has this many times
+/// their total size free. Otherwise it is freed at once.
 const FREE_FACTOR: u64 = 4;
 
 /// Passes removed files to the thread that frees them. Dropping it ends the thread.
@@ -49,7 +51,8 @@ impl FileReleaser {
         let waiting = Arc::clone(&waiting_bytes);
         spawn(move || {
             for (file, bytes) in removed {
-                // If truncating fails, closing the file frees the rest of its space.
+                // Free the deleted file's space in steps. An error can be ignored, because closing
+                // the file frees the rest.
                 let _ = sync.then(|| truncate_gradually(&directory, &file, &waiting));
                 waiting.fetch_sub(bytes, Ordering::Relaxed);
             }
@@ -60,7 +63,8 @@ impl FileReleaser {
     /// Removes a file's name at once, and its content later.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let held = match File::options().write(true).open(path).or_else(|_| File::open(path)) {
-            // This was a temporary file, which has been renamed since.
+            // There is nothing to remove: `path` was a temporary file, and has been renamed
+            // meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
@@ -77,8 +81,8 @@ impl FileReleaser {
     }
 }
 
-/// Runs `work` on a new thread. If that can't start, `work` is dropped here, so the caller waits
-/// until its files are closed.
+/// Runs `work` on a new thread. If the thread can't start, `work` is dropped without running. The
+/// files that it owns are then closed on the caller's thread, which may block.
 fn spawn(work: impl FnOnce() + Send + 'static) {
     let _ = thread::Builder::new().name("release".to_owned()).spawn(work);
 }
@@ -89,7 +93,9 @@ fn truncate_gradually(directory: &Path, file: &File, waiting_bytes: &AtomicU64) 
         free / FREE_FACTOR > waiting_bytes.load(Ordering::Relaxed)
     };
     let found = file.metadata()?;
-    // A file with another hard link, or with the lock of a snapshot transfer, is still needed.
+    // Don't truncate in steps if the file is small, or the disk is short of space. Never truncate a
+    // file that is still in use: one with another hard link, or one that a snapshot transfer has
+    // locked.
     if found.len() < STEP_BYTES
         || !has_ample_space()
         || found.nlink() > 0
@@ -103,8 +109,8 @@ fn truncate_gradually(directory: &Path, file: &File, waiting_bytes: &AtomicU64) 
     while bytes > 0 && has_ample_space() {
         bytes = bytes.saturating_sub(STEP_BYTES);
         file.set_len(bytes)?;
-        // Sync each step, or the file system's journal would commit several seconds of steps at
-        // once.
+        // Sync after each truncation. Otherwise the file system would batch several seconds of them
+        // into one journal commit, and free all that space at once.
         file.sync_all()?;
         thread::sleep(PAUSE);
     }

@@ -26,10 +26,12 @@ pub(crate) struct Keyring {
 }
 
 impl Keyring {
-    /// Reads the private keys for `known`, the public keys that the cluster has for this member.
+    /// Reads the private keys that match `known`, the public keys that the cluster has for this
+    /// member.
     ///
-    /// If `known` is `None`, the node gets a key that was never a member's, because it may have
-    /// lost that member's votes. It reuses the key of an earlier attempt to join.
+    /// If `known` is `None`, the node is not a member. It uses the key of an earlier attempt to
+    /// join, or generates one. It never reuses a former member's key, because it may have forgotten
+    /// how that member voted.
     pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, DaemonError> {
         let mut next = read(directory, NEXT)?;
         let directory = directory.to_owned();
@@ -78,9 +80,11 @@ impl Keyring {
         })
     }
 
-    /// Switches to the next key if it is `key`, and otherwise returns `None`. The node must have
-    /// durably recorded `key` as its member key. The returned closure replaces the previous key's
-    /// file with `key.next`, and blocks on the disk.
+    /// Completes a join or a key rotation by switching to the pending private key. Returns `None`
+    /// if there is no pending key with the public key `key`. The node must have durably recorded
+    /// `key` as its member key.
+    ///
+    /// The returned closure renames the file `key.next` to `key`, and blocks on the disk.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,
@@ -95,7 +99,8 @@ impl Keyring {
         })
     }
 
-    /// Whether the key in use is in the file `key`, or its rename to that file is queued.
+    /// Whether the private key in use is in its final file, `key`, or its rename from `key.next` is
+    /// already queued.
     pub(crate) fn is_settled(&self) -> bool {
         self.next.as_ref().is_none_or(|next| next.public != self.used.public)
     }

@@ -17,34 +17,38 @@ pub(super) type QueuedDiskOperation = Box<dyn FnOnce(&mut DataDir) -> io::Result
 /// A batch of changes that the log writer makes in order.
 pub(super) struct LogWriterJob {
     pub(super) changes: Vec<QueuedDiskOperation>,
-    /// The group of log records that `changes` write, if any. It is reported when it is durable.
+    /// Identifies the group commit whose log records `changes` write, if any. The log writer sends
+    /// it back to the event loop once those records are durable.
     pub(super) group: Option<Group>,
-    /// The delay before the job that an injected disk fault adds.
+    /// How long to sleep before the job, to simulate a slow disk. Zero unless that fault is
+    /// injected.
     pub(super) delay: Duration,
 }
 
 /// A report from the log writer to the event loop.
 #[derive(Debug)]
 pub(crate) enum DiskSyncOutcome {
-    /// The group of records is durable. Writing and syncing it took the given time.
+    /// The log records of this group commit are durable. Writing and syncing them took the given
+    /// time.
     Group(Group, Duration),
-    /// A change has failed because this file, or the directory, was deleted or truncated. Later
-    /// groups are reported without being written.
+    /// A disk operation has failed because the named file, or the data directory, was deleted or
+    /// truncated. From now on, the log writer writes nothing, but still reports each group commit
+    /// as done.
     Lost(&'static str),
     /// The disk has failed.
     Failed(io::Error),
 }
 
 impl DiskSyncOutcome {
-    /// The outcome if the log writer's channel closes without a report, which means that it
-    /// panicked.
+    /// The outcome to assume if the log writer's thread has closed its channel without reporting a
+    /// failure. That happens only if the thread has panicked.
     pub(crate) fn ended() -> Self {
         Self::Failed(io::Error::other("the log writer has panicked"))
     }
 }
 
-/// The capacity of the channel for outcomes. It can be small: one group is synced at a time, and a
-/// loss or a failure is reported only once.
+/// The capacity of the channel from the log writer to the event loop. It can be small: only one
+/// group commit is in progress at a time, and a lost file or a disk failure is reported only once.
 const SYNCED_MAX: usize = 4;
 
 /// Starts the log writer's thread. It ends when the job sender is dropped and all jobs are done.

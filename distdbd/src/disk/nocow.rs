@@ -31,7 +31,8 @@ pub(super) fn is_on_btrfs(file: &File) -> bool {
 /// segment.
 pub(super) fn prepare(file: &File, name: &str) {
     if (name == RECORD || name.starts_with(SEGMENT_PREFIX)) && is_on_btrfs(file) {
-        // A failure is only logged: without NOCOW, everything works until the disk is full.
+        // A failure is only logged. With copy-on-write still on, the node works normally as long as
+        // the disk is not full.
         let _ = set_nocow(file).inspect_err(|error| warn(name, error));
     }
 }

@@ -11,13 +11,15 @@ use common::storage::{TEMPORARY, is_full};
 use crate::disk::nocow::{self, SEGMENT_PREFIX};
 use crate::disk::temp_file::TempFile;
 
-/// Only the current segment of the log and the next one are still written.
+/// How many of the newest log segments need copy-on-write turned off: the current one and the next.
+/// Older segments are never written again.
 const OPEN_SEGMENTS: usize = 2;
 
 const READ_BYTES: usize = 256 * 1024;
 
-/// Rewrites the `node` file and the last log segments if they are on btrfs and lack NOCOW. With
-/// `is_moved`, they are always rewritten, since they may share blocks with the original directory.
+/// Turns off copy-on-write for the `node` file and the newest log segments on btrfs, by replacing
+/// them with copies that have the attribute NOCOW. With `is_moved` (`--moved`), they are always
+/// copied, because they may share blocks with the original directory.
 ///
 /// The directory must be locked, and none of its files open. A lack of space is only logged.
 pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Result<()> {
@@ -29,7 +31,8 @@ pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Resul
         |name: &&String| name.starts_with(SEGMENT_PREFIX) && !name.ends_with(TEMPORARY);
     let segments = names.iter().rev().filter(is_segment).take(OPEN_SEGMENTS);
     for name in names.iter().filter(|name| *name == RECORD).chain(segments) {
-        // Skip a file that can't be read: the recovery of the log reports it.
+        // Skip a file that can't be opened. The error is reported later, when the node loads its
+        // log.
         let Ok(file) = File::open(directory.join(name)) else { continue };
         if is_moved || nocow::lacks_nocow(&file) {
             match copy(file, directory, name, sync) {
@@ -42,12 +45,12 @@ pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Resul
     Ok(())
 }
 
-/// Copies `file` to a temporary file with plain writes. `io::copy` would let the file system share
-/// the blocks.
+/// Copies `file` to a temporary file that has its own disk blocks. It avoids `io::copy`, which may
+/// make a reflink that shares the original's blocks.
 fn copy(file: File, directory: &Path, name: &str, sync: bool) -> io::Result<TempFile> {
     let mut temporary = TempFile::create(directory, name, sync)?;
-    // Keep the owner, because root may start a node on the files of the service's user. For other
-    // users, the call may fail.
+    // Give the copy the original's owner, in case root has started the node on the files of the
+    // service's user. Ignore errors, since only root may change an owner.
     let owner = file.metadata()?;
     let _ = fchown(temporary.file(), Some(owner.uid()), Some(owner.gid()));
     let mut input = BufReader::with_capacity(READ_BYTES, file);

@@ -50,8 +50,8 @@ impl InPlaceWriteFile {
         self.file.sync_data()
     }
 
-    /// Returns the file's length. It seeks, because after a `stat` Linux would update the file's
-    /// timestamps at the next write.
+    /// Returns the file's length. It uses `seek` instead of `stat`, because a `stat` makes Linux
+    /// update the file's timestamps at the next write, which is extra work for the disk.
     pub(super) fn length(&mut self) -> io::Result<FileLength> {
         Ok(FileLength { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
     }

@@ -12,7 +12,8 @@ use crate::directories::LOCK;
 /// The most entries of the parent directory that are examined. It may be as large as `/tmp`.
 const ENTRIES_MAX: usize = 1_024;
 
-/// The most data directories that the warning names.
+/// The maximum number of other nodes' data directories that are listed in the warning that this
+/// node has started empty.
 const NAMED_MAX: usize = 3;
 
 /// Returns a warning that names the stopped nodes whose data is beside `directory`, and says how to

@@ -15,8 +15,9 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// The delay before the node learns that a snapshot did not fit on the disk, and tries again. It
-/// doubles with each failure between these bounds, but see [`SPACE_PAUSE_FACTOR`].
+/// The bounds of the backoff after a snapshot did not fit on the disk. The failure is reported to
+/// the node only after this delay, which postpones its next attempt. The delay doubles with each
+/// failure, and [`SPACE_PAUSE_FACTOR`] may lengthen it.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The delay after a failed snapshot is at least this multiple of the time that the attempt took,
@@ -107,7 +108,8 @@ async fn run(
             *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
-        // Delay the result in another task, because a snapshot of the other kind may fit meanwhile.
+        // Wait out the backoff in another task, so that this one can keep writing. If a Raft
+        // snapshot did not fit on the disk, a causal one still may, and vice versa.
         let outcomes = outcomes.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;

@@ -61,7 +61,8 @@ impl TempFile {
         &self.file
     }
 
-    /// The number of bytes written so far, with the file's inode. A truncation does not lower it.
+    /// Returns the file's inode, and the number of bytes written to it. That is the length that the
+    /// file should have, even if another process has truncated it.
     pub(super) fn length(&self) -> io::Result<FileLength> {
         Ok(FileLength { bytes: self.bytes, ..FileLength::of(&self.file.metadata()?) })
     }

@@ -46,8 +46,8 @@ pub(crate) struct RequestReader {
     buffer: BytesMut,
     json_end_finder: JsonObjectEndFinder,
     held: Vec<GaugeIncrementGuard>,
-    /// Accounts for the memory of the last message after decompression, if it was compressed and
-    /// long.
+    /// Counts the last message's decompressed size towards the memory budget of long requests.
+    /// `None` if that message was short or not compressed.
     expanded: Option<GaugeIncrementGuard>,
 }
 

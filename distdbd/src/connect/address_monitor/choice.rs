@@ -39,24 +39,27 @@ use crate::connect::address_monitor::ranking::{
 /// doubtful if the machine has lost it, or if the node has no link and no peer can test it.
 const GRACE_TIME: Duration = Duration::from_secs(6);
 
-/// The maximum number of other addresses that one round tests. Each test may run into a timeout.
+/// The maximum number of alternatives to the advertised address that one round of checks tests.
+/// This bounds the round's duration, since each test may run into a timeout.
 const CANDIDATES_MAX: usize = 8;
 
-/// Other addresses are tested in this many consecutive failing rounds. After that, they are tested
-/// only once per this many rounds, since the fault probably lies with a peer.
+/// While a peer can't reach the advertised address, the node tests alternative addresses in each of
+/// this many rounds of checks. After that, the fault probably lies with the peer, so the node tests
+/// them only once per this many rounds.
 const SEARCH_ROUNDS: usize = 8;
 
-/// How long all members must have reached a better address before the node switches to it. The wait
-/// starts at the minimum, and doubles with each such switch.
+/// A node starts to advertise a preferred address only after all members have been able to reach it
+/// there for some time. These are the bounds of that time, which doubles with each such switch.
 const RETURN_WAIT_MIN: Duration = Duration::from_secs(4);
 const RETURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// After this long at one address, the wait before a switch to a better one is reset to its
-/// minimum.
+/// The wait before a node switches to a preferred address doubles with each switch. It is reset to
+/// [`RETURN_WAIT_MIN`] once the advertised address has not changed for this long.
 const RETURN_WAIT_RESET_AFTER: Duration = Duration::from_hours(1);
 
-/// The minimum pause between tests of better addresses. The actual pause is at least a second per
-/// member, because all members may be running such tests.
+/// The minimum pause between tests of whether the members can reach this node at an address that it
+/// prefers to the advertised one. The pause is also at least a second per member, because all
+/// members may be testing at once.
 const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 
 /// The result of asking peers to dial this node at one address, as numbers of peers.
@@ -64,13 +67,15 @@ const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 pub(super) struct AddressTest {
     pub(super) reached: usize,
     pub(super) failed: usize,
-    /// The peers that answered, but did not dial back, normally because their version is too old.
+    /// The number of peers that answered the request to dial this node, but did not try. Normally
+    /// their version is too old to support that.
     pub(super) too_old: usize,
     /// How many of the peers in `reached` are members.
     pub(super) members_reached: usize,
 }
 
-/// What the current round of checks has found out about this node's addresses so far.
+/// The input for choosing which address this node advertises: the machine's addresses, and the
+/// results of the current round of reachability tests.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AddressFacts {
     /// The advertised address; `None` if it is a host name.
@@ -80,55 +85,68 @@ pub(super) struct AddressFacts {
     pub(super) is_lost: bool,
     /// The machine's other addresses. Addresses of equal rank are tested in this order.
     pub(super) others: Vec<RankedAddress>,
-    /// The local addresses of the connections over which peers have answered.
+    /// This machine's source addresses on the connections to the peers that have answered. They are
+    /// preferred as a replacement for a failing advertised address.
     pub(super) sources: Vec<SocketAddr>,
     /// The address that was advertised when the process started.
     pub(super) first: Option<SocketAddr>,
     pub(super) has_seeds: bool,
-    /// The number of other members.
+    /// The number of members of the cluster, not counting this node.
     pub(super) members: usize,
     /// The number of other members that have a link to this node.
     pub(super) linked: usize,
-    /// The first test of the advertised address in this round.
+    /// The result of asking peers to dial the advertised address, at the start of this round of
+    /// checks.
     pub(super) check: AddressTest,
-    /// The second test of the advertised address, which precedes a switch away from it.
+    /// The result of asking peers again to dial the advertised address. The node gives up a failing
+    /// address only after this second test.
     pub(super) recheck: Option<AddressTest>,
-    /// The tests of other addresses in this round, in the order in which they were made.
+    /// Each alternative to the advertised address that peers were asked to dial in this round of
+    /// checks, with the result, in the order of testing.
     pub(super) tests: Vec<(SocketAddr, AddressTest)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddressStep {
-    /// Ask the peers to dial this other address.
+    /// Ask the peers to dial this node at the given address, which might replace the advertised
+    /// one.
     Test(SocketAddr),
-    /// Ask the peers to dial the advertised address once more.
+    /// Ask the peers to dial the advertised address again, to confirm its failure before replacing
+    /// it.
     Recheck,
-    /// Switch to this address, because the advertised one fails, or no peer can test addresses.
+    /// Advertise the given address, because peers can't reach the current one, or because no peer
+    /// is able to test addresses and the node must choose on its own.
     Leave(SocketAddr),
-    /// Switch to this address, because it has a better rank and all members reach it.
+    /// Advertise the given address, because it is preferred to the current one (see
+    /// [`AddressRank`]), and all members can reach it.
     Return(SocketAddr),
-    /// Keep the advertised address for now: all members reach this better one, but have not done so
-    /// for long enough.
+    /// Keep the advertised address for now. The given address is preferred, and all members can
+    /// reach it, but it must stay reachable for longer before the node switches.
     Await(SocketAddr),
     Keep,
 }
 
-/// Chooses the address to advertise, and holds the state that lasts from one round to the next.
+/// Chooses which of the machine's addresses this node advertises to its peers. It remembers the
+/// results of earlier rounds of reachability tests.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// Since when the advertised address has been in doubt: the machine has lost it, or the node
-    /// has no link and its peers are too old to dial back.
+    /// When the advertised address became suspect, which starts the [`GRACE_TIME`] before it is
+    /// replaced. It is suspect if the machine no longer has it, or if no member is connected and
+    /// the peers are too old to test it.
     doubted_since: Option<Time>,
     failing_rounds: usize,
-    /// A better address that all members have reached in every test since the given time.
+    /// A preferred address that this node is waiting to advertise, and the time since which all
+    /// members have reached it in every test.
     awaited: Option<(SocketAddr, Time)>,
     tested_at: Option<Time>,
     moved_at: Time,
     returns: u32,
-    /// Whether the advertised address has passed a check since the node switched to it.
+    /// Whether peers have successfully dialled the advertised address, with none failing, in some
+    /// round of checks since the node began to advertise it.
     is_confirmed: bool,
-    /// The first working address that the node was forced to leave, provided that the machine still
-    /// had it at the latest switch.
+    /// The first address that this node has stopped advertising after it had worked, so that the
+    /// node can return to it. It is forgotten at a later change of address if the machine no longer
+    /// has it.
     abandoned: Option<SocketAddr>,
 }
 
@@ -141,13 +159,16 @@ impl AddressFacts {
         self.check.reached + self.check.failed > 0
     }
 
-    /// Whether this node has no link to any member, and only peers too old to dial back answer.
+    /// Whether this node is connected to no member, and can't find out if its advertised address is
+    /// the cause: the peers that answer are too old to test an address by dialling it.
     pub(super) fn is_unlinked(&self) -> bool {
         !self.has_verdict() && self.check.too_old > 0 && self.members > 0 && self.linked == 0
     }
 
-    /// Returns the other addresses that have a better rank, the best first. If the advertised
-    /// address is stable, those in its network are omitted.
+    /// Returns the machine's addresses that are preferred to the advertised one, the best first.
+    ///
+    /// If the advertised address is stable, others in the same network are omitted, because they
+    /// may be floating addresses that move between machines.
     pub(super) fn better(&self) -> Vec<RankedAddress> {
         let mut better = self.others.clone();
         let stable = self.current.filter(|_| self.rank.is_stable());
@@ -165,13 +186,14 @@ impl AddressFacts {
 }
 
 impl AddressChooser {
-    /// Returns the working address that the node was forced to leave. A node without seeds ranks it
-    /// as if `--join` listed it, so that it returns there.
+    /// Returns the address that this node stopped advertising when it failed. A node without seeds
+    /// prefers that address as if `--join` listed it, and so returns to it once it works again.
     pub(super) fn abandoned_address(&self) -> Option<SocketAddr> {
         self.abandoned
     }
 
-    /// Returns what to do next in the round that began at `now`.
+    /// Decides whether to test an address, change the advertised address, or keep it. `now` is when
+    /// the current round of checks began, and `facts` has its results so far.
     pub(super) fn next_step(&self, now: Time, facts: &AddressFacts) -> AddressStep {
         let is_doubted = facts.is_lost || facts.is_unlinked();
         let has_had_grace = self.doubted_since.is_some_and(|since| now.since(since) >= GRACE_TIME);
@@ -192,7 +214,8 @@ impl AddressChooser {
         }
     }
 
-    /// Records the outcome of a round. `step` is its final step, so neither `Test` nor `Recheck`.
+    /// Records the outcome of a round of address checks. `step` is the round's final decision, so
+    /// it must be neither `Test` nor `Recheck`.
     pub(super) fn end_round(&mut self, now: Time, facts: &AddressFacts, step: AddressStep) {
         let is_doubted = facts.is_lost || facts.is_unlinked();
         self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(now));
@@ -266,7 +289,8 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
             Some(_) => {}
         }
     }
-    // The tests are in order of rank, so a tie goes to the better rank.
+    // Pick the address that most peers have reached. The preferred addresses were tested first, so
+    // they win a tie.
     let best = facts.tests.iter().min_by_key(|(_, test)| Reverse(test.reached));
     let Some(&(address, test)) = best else { return AddressStep::Keep };
     let beats = |own: AddressTest| test.reached > if facts.is_lost { 0 } else { own.reached };
@@ -277,8 +301,9 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
     }
 }
 
-/// Picks an address that can't be tested, because the peers are too old to dial back. Prefers one
-/// from which peers were reached, and then the one at the start of the process.
+/// Guesses an address to advertise if the peers are too old to test addresses by dialling them. It
+/// prefers the source address of a working connection to a peer, and then the address that was
+/// advertised at startup.
 fn guess(facts: &AddressFacts) -> Option<SocketAddr> {
     if facts.check.too_old == 0 {
         return None;
@@ -287,7 +312,8 @@ fn guess(facts: &AddressFacts) -> Option<SocketAddr> {
     others.min_by_key(|address| (!facts.sources.contains(address), Some(*address) != facts.first))
 }
 
-/// Returns the address to switch to for a node that has no peer to ask, or `None` to stay.
+/// Chooses a new address to advertise when there is no peer that could test it. Returns `None` to
+/// keep the current address.
 fn choose_alone(facts: &AddressFacts) -> Option<SocketAddr> {
     let has_strayed = !facts.has_seeds && facts.first.is_some() && facts.first != facts.current;
     if !facts.is_lost && !has_strayed {
@@ -295,8 +321,8 @@ fn choose_alone(facts: &AddressFacts) -> Option<SocketAddr> {
     }
     let own = facts.current.filter(|_| !facts.is_lost);
     let own = own.map(|address| RankedAddress { address, rank: facts.rank });
-    // Prefer the longest common prefix with the first address: a new DHCP lease is usually in the
-    // same network.
+    // Prefer the address that shares the longest prefix with the one advertised at startup, because
+    // a new DHCP lease is usually in the same network.
     let distance = |ranked: &RankedAddress| {
         facts.first.map(|first| Reverse(shared_bits(first.ip(), ranked.address.ip())))
     };

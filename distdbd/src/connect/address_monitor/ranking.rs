@@ -38,10 +38,11 @@ pub(super) struct RankedAddress {
 /// What a machine knows about its own addresses without asking a peer.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetwork {
-    /// The machine's own addresses that `--join` lists. Without seeds, the address that the node
-    /// was forced to leave.
+    /// The most preferred addresses to advertise: those of this machine that `--join` lists.
+    /// Without `--join`, it is the address that the node stopped advertising when it failed.
     pub(super) listed: Vec<SocketAddr>,
-    /// The source addresses of the routes to the seeds or, without seeds, to the other members.
+    /// The local addresses from which this machine would connect to the seeds. If there are no
+    /// seeds, those from which it would connect to the other members.
     pub(super) routed: Vec<SocketAddr>,
     pub(super) ipv6: Vec<Ipv6Interface>,
 }
@@ -61,8 +62,8 @@ impl LocalNetwork {
         }
     }
 
-    /// Returns the addresses in `listed` and `routed`, plus the stable IPv6 addresses that can
-    /// replace temporary ones in `routed`.
+    /// Returns the best candidates for the address to advertise: those in `listed` and `routed`.
+    /// For a temporary IPv6 address in `routed`, it adds the stable addresses that can replace it.
     pub(super) fn preferred(&self) -> impl Iterator<Item = SocketAddr> {
         let stable =
             self.routed.iter().flat_map(|source| stable_instead_of(source.ip(), &self.ipv6));
@@ -71,9 +72,11 @@ impl LocalNetwork {
     }
 }
 
-/// Whether `target` seems to be reached only by the default route: `source` is that route's source,
-/// and is not in a network near the target. Such a route says nothing about which address is right,
-/// since the target may be a seed that is long gone.
+/// Whether this machine seems to reach `target` only by a default route. `source` is the local
+/// address of the route to `target`, and `default_sources` are those of the default routes.
+///
+/// A default route matches any target, even a seed that is long gone. So it does not show which
+/// local address to advertise.
 pub(super) fn is_by_default(target: IpAddr, source: IpAddr, default_sources: &[IpAddr]) -> bool {
     let near_bits = if target.is_ipv4() { 8 } else { 48 };
     default_sources.contains(&source) && shared_bits(target, source) < near_bits

@@ -26,15 +26,16 @@ use crate::peers::address_findings::BetterAddress;
 use crate::peers::handshake::HandshakeError;
 use crate::peers::{PeerInput, PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// While the advertised address works, a connected member is asked to check it only once per this
-/// many rounds, whatever the size of the cluster.
+/// While peers can reach the advertised address, the node asks only one connected member to test it
+/// per this many rounds of checks, however large the cluster is.
 const IDLE_ROUNDS: usize = 3;
 
-/// While no failure is known, a round asks at most this many peers of each kind: linked members,
-/// members with connection problems, and seeds.
+/// A routine check of the advertised address asks at most this many peers of each kind to dial it:
+/// connected members, members with connection problems, and seeds.
 const SAMPLE_MAX: usize = 3;
 
-/// The maximum number of concurrent dial-back requests. Each takes two file descriptors.
+/// The maximum number of peers that are asked at the same time to test an address of this node by
+/// dialling it. Each request takes two file descriptors.
 const QUERIES_MAX: usize = 16;
 
 /// How long a node with links waits for its seeds' names to resolve. This allows for the timeout of
@@ -44,7 +45,7 @@ const RESOLVING_TIME_MAX: Duration = Duration::from_secs(7);
 /// The maximum number of peers that a diagnostic message lists by name.
 const NAMED_MAX: usize = 3;
 
-/// How long a round waits for a new address to be saved to the disk.
+/// After changing the advertised address, how long to wait for the change to be saved to the disk.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The result of the latest checks of the advertised address.
@@ -53,17 +54,19 @@ pub(super) enum AddressState {
     Unchecked,
     Reached,
     Failing,
-    /// The node has no link, and only peers too old to dial back answer.
+    /// No member is connected, and the address can't be tested: the peers that answer are too old
+    /// to dial this node on request.
     Unlinked,
 }
 
-/// One round of address checks. `ours` is the view of the cluster when the round began.
+/// One round of checking that peers can reach this node's advertised address. `ours` is this node's
+/// view of the cluster when the round began.
 pub(super) struct CheckRound<'a> {
     pub(super) monitor: &'a AddressMonitor,
     pub(super) shared: &'a SharedPeerState,
     pub(super) listeners: &'a mpsc::Sender<TcpListener>,
     pub(super) ours: PeerLinkClusterView,
-    /// The resolved addresses of the seeds to ask in this round.
+    /// The resolved `--join` addresses, whose nodes this round may ask to dial this node.
     pub(super) seeds: Vec<String>,
     pub(super) number: usize,
 }
@@ -75,8 +78,8 @@ impl CheckRound<'_> {
         state: AddressState,
         chooser: &mut AddressChooser,
     ) -> AddressState {
-        // If a seed is one of this machine's addresses, listen there: the other nodes may know no
-        // other way to find this one.
+        // If `--join` lists an address of this machine, make sure that the peer port is open for
+        // its IP version. The other nodes may know no other address of this node.
         for seed in self.seed_addresses().filter(|seed| !seed.ip().is_loopback()).filter(is_own) {
             self.listen_for(seed);
         }
@@ -152,7 +155,8 @@ impl CheckRound<'_> {
     }
 
     fn facts(&self, answers: &[DialBackAnswer], is_lost: bool) -> AddressFacts {
-        // Use the current view, because a link may have come up during the check.
+        // Count the members in the current view of the cluster, not in `self.ours`: one may have
+        // connected while the peers were testing the address.
         let view = self.shared.view.borrow();
         AddressFacts {
             current: self.ours.hello.address.parse().ok(),
@@ -170,21 +174,24 @@ impl CheckRound<'_> {
     async fn add_own_addresses(&self, facts: &mut AddressFacts, abandoned: Option<SocketAddr>) {
         let is_alone = facts.members == 0;
         let local = self.local_network(is_alone, abandoned);
-        // The advertised address may be a host name. In a cluster, a name gets the best rank, so it
-        // is kept while the members reach it. A node that is alone prefers any routed address.
+        // Rank the advertised address; `current` is `None` if it is a host name. A name gets the
+        // best rank, so that it is kept while the members can reach it. But on a node without other
+        // members, it ranks below any address that has a route to a seed.
         facts.rank = match facts.current {
             Some(current) => local.rank(current.ip()),
             None if is_alone => local.rank(Ipv4Addr::UNSPECIFIED.into()),
             None => AddressRank::default(),
         };
         let mut addresses: Vec<_> = local.preferred().collect();
-        // Read the addresses of all interfaces only if needed, because that is slow on a router.
+        // List the addresses of all interfaces only if the advertised address may have to be
+        // replaced, because listing them is slow on a router with many interfaces.
         let has_strayed = is_alone && !facts.has_seeds && facts.first != facts.current;
         if facts.is_failing() || facts.is_unlinked() || !facts.rank.is_stable() || has_strayed {
             addresses.extend(spawn_blocking(own_address::of_interfaces).await.unwrap_or_default());
             addresses.extend(&facts.sources);
         }
-        // A round tests only a few addresses, so shuffle them to give each one a chance.
+        // Only the first few candidate addresses are tested each time, so shuffle them to give each
+        // a chance.
         addresses.shuffle(&mut rand::rng());
         let allows_ipv6 = self.monitor.detection != Some(AddressDetection::Ipv4Only);
         for address in addresses.into_iter().map(|address| self.with_port(address)) {
@@ -198,8 +205,9 @@ impl CheckRound<'_> {
 
     fn local_network(&self, is_alone: bool, abandoned: Option<SocketAddr>) -> LocalNetwork {
         let mut targets = self.monitor.known_seeds.borrow().clone();
-        // If a seed is a secondary address of this machine, it may float to another machine. The
-        // route to it yields the primary address of its network, which counts as listed instead.
+        // Find this machine's addresses that `--join` lists. A secondary address may move to
+        // another machine, so use the source address of the route to each: that is the primary
+        // address in the same network.
         let mut listed = own_address::routing_to(targets.iter().copied().filter(is_own));
         if self.monitor.seeds.is_empty() {
             listed.extend(abandoned.filter(|address| !is_alone && is_own(address)));
@@ -240,8 +248,8 @@ impl CheckRound<'_> {
         }
         let mut answers = self.ask(peers, current).await;
         if answers.is_empty() && self.ours.has_links() {
-            // No member has answered, although there are links. The members may have changed their
-            // addresses since those links were opened, so ask the seeds.
+            // Members are connected, but none has answered the request to test this node's address.
+            // They may have changed their own addresses since they connected, so ask the seeds.
             let resolving = timeout(RESOLVING_TIME_MAX, self.monitor.resolve_seeds(current));
             self.seeds = resolving.await.unwrap_or_default();
             let count = if asks_everyone { QUERIES_MAX } else { SAMPLE_MAX };
@@ -275,10 +283,11 @@ impl CheckRound<'_> {
         seeds.into_iter().map(|address| DialBackPeer { member: None, address })
     }
 
-    /// Returns the peers to ask while no failure is known:
+    /// Returns the peers to ask for a routine test of the advertised address:
     ///
     /// - connected members, in rotation;
-    /// - members that answer but have not dialled this node, or whose own address has failed;
+    /// - members with connection problems: they accept connections but don't dial this node, or
+    ///   their own address has failed a test;
     /// - a few seeds.
     fn sample(&self, state: AddressState) -> Vec<DialBackPeer> {
         let SharedPeerState { addresses, link_errors, .. } = self.shared;
@@ -294,7 +303,8 @@ impl CheckRound<'_> {
             AddressState::Reached => usize::from(self.number.is_multiple_of(IDLE_ROUNDS)),
             AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => SAMPLE_MAX,
         };
-        // Start the rotation at this node's position, so that the nodes ask different members.
+        // Connected members are asked in rotation. Start at this node's position in the member
+        // list, so that the nodes don't all ask the same member.
         let offset = self.ours.members.range(..self.ours.hello.node).count();
         rotated(linked, offset + self.number / IDLE_ROUNDS, count)
             .chain(rotated(suspects, self.number, SAMPLE_MAX))
@@ -391,8 +401,9 @@ impl CheckRound<'_> {
         }
     }
 
-    /// Tells the core to advertise `address`, and waits until a change is saved. If the address is
-    /// unchanged, the core only repairs this node's member record, in case that is outdated.
+    /// Makes the node advertise `address` to its peers, and waits until the change is saved. If it
+    /// already advertises `address`, this only corrects an outdated address in its entry of the
+    /// member list.
     async fn advertise(&self, address: String) {
         let _ = self.shared.inputs.send(PeerInput::OwnAddress(address.clone())).await;
         let before = &self.ours.hello.address;

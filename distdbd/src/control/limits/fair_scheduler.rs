@@ -18,43 +18,48 @@ use common::ops::frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// How many short requests of one user a round of the event loop handles.
+/// A user's time slice: how many of its short requests one iteration of the event loop handles.
 const TIME_SLICE: u32 = 128;
 
-/// How many short reads, and how many short writes, one user may have in flight.
+/// A user's window: how many short reads it may have in flight. The same limit applies separately
+/// to its short writes.
 const WINDOW: u32 = 2_048;
 
-/// Parsing this many bytes of JSON is about as much work as one short request.
+/// For fair scheduling, each this many bytes of JSON to parse cost as much as one short request.
 const JSON_BYTES: usize = 1024;
-/// Copying or storing this many bytes is about as much work as one short request.
+/// For fair scheduling, each this many bytes to copy or store cost as much as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
-/// While other users wait, a request's cost is multiplied by this; for a privileged user, by a
-/// quarter of this.
+/// While other users are waiting for answers, each request counts this many times towards its
+/// user's fairness limits. For root and the daemon's user, the factor is a quarter of this.
 const CONTENDED_COST: u32 = 8;
 
-/// While no other user waits, a privileged user's time slice is this many times as long, and short
-/// requests cost nothing. Large requests still count, or they would queue seconds of work ahead of
-/// every health probe.
+/// While no other user waits, root and the daemon's user may do this many times the usual work per
+/// iteration of the event loop, and their short requests are not counted. Large requests still
+/// count, or they could delay a health probe by seconds.
 const ROOT_TIME_SLICES: usize = 4;
 
-/// A request stops counting towards its window after this time, because it may be waiting for a
-/// majority that other requests don't need.
+/// After this time, an unanswered request no longer counts towards its user's limit of requests in
+/// flight. It may be waiting for a Raft majority, and must not block requests that need none.
 pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// The longest that a request waits because its user has too many in flight. It then proceeds
-/// anyway, since its own timeout is running.
+/// The longest that a request is delayed because its user has too many requests in flight. It then
+/// proceeds anyway, so that the delay does not use up its timeout.
 const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// While other users wait, parsing a line above this size is followed by a pause.
+/// A user must pause between request lines above this size while other users are waiting, so that
+/// parsing those lines does not monopolise the event loop.
 const PACED_BYTES: usize = 32 * 1024;
-/// The pause after parsing a large line, as a multiple of the time that the parsing took.
+/// After a user's large request is parsed, that user's next one waits this many times as long as
+/// the parsing took. This leaves time for other users.
 const PAUSE_FACTOR: u32 = 3;
 
-/// The resolution of timers. Shorter pauses are added up until they reach it.
+/// The shortest pause between parsing a user's large requests. Timers are no finer, so shorter
+/// pauses accumulate until they reach this length.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// How long a user still counts as waiting after a request, since its next one may follow at once.
+/// For this long after its request, a user still counts as competing with other users, since its
+/// next request may follow at once.
 const LINGER: Duration = Duration::from_millis(10);
 
 /// The estimated work for a request, as a multiple of the work for a short request.
@@ -65,44 +70,52 @@ pub(crate) struct RequestCost {
 }
 
 impl RequestCost {
-    /// The cost of a request whose size says nothing about its work, such as a list.
+    /// The fixed, high scheduling cost of a request that may cause much work although it is short,
+    /// such as a list.
     pub(crate) const HIGH: Self =
         Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CONTENDED_COST) as usize };
 
-    /// Estimates the cost of a request from the size of its line or frame.
+    /// Estimates how much work a request causes, for fair scheduling, from the size of its
+    /// `message`.
     pub(crate) fn of(message: &[u8]) -> Self {
         let window = 1 + message.len() / RAW_BYTES;
         Self { time_slice: window + frame::json_of(message).len() / JSON_BYTES, window }
     }
 }
 
-/// Tracks whether several users are waiting for answers at the same time.
+/// Detects whether several users are waiting for answers at the same time. Each user's limits are
+/// tightened only then.
 #[derive(Debug, Default)]
 pub(super) struct FairScheduler {
-    /// Each [`InFlightPermit`] holds a clone, so the reference count tracks the requests in flight.
+    /// Its reference count tracks the requests in flight of all users: each holds a clone in its
+    /// [`InFlightPermit`].
     in_flight: Arc<()>,
-    /// The uid that sent the latest request, and when the sending uid last changed.
+    /// The uid of the latest request, and the last time that a request came from another uid than
+    /// the one before. A recent change shows that users are competing.
     latest: Mutex<(Option<u64>, Option<Instant>)>,
 }
 
-/// The time slice and the windows of one uid.
+/// The fairness limits of one user: its work per iteration of the event loop (its time slice), and
+/// its reads and writes in flight (its windows).
 #[derive(Debug)]
 pub(crate) struct UserThrottle {
     scheduler: Arc<FairScheduler>,
     uid: u64,
     is_privileged: bool,
-    /// Each [`InFlightPermit`] of this user holds a clone, so the reference count tracks the user's
-    /// requests in flight.
+    /// Its reference count tracks this user's requests in flight: each holds a clone in its
+    /// [`InFlightPermit`].
     in_flight: Arc<()>,
     time_slice: Arc<Semaphore>,
-    /// The window for reads and the one for writes. They are separate so that no read waits for the
-    /// disk.
+    /// The limits on the user's requests in flight: index 0 for reads, and 1 for writes. They are
+    /// separate so that reads don't queue behind writes that wait for the disk.
     windows: [Arc<Semaphore>; 2],
-    /// How long the user must pause before its next large line is parsed.
+    /// How long to pause before parsing this user's next large request, to leave time for other
+    /// users.
     pause: tokio::sync::Mutex<Duration>,
 }
 
-/// A request's share of its user's window. The user counts as waiting until this is dropped.
+/// Counts a request towards its user's limit of requests in flight. Until it is dropped, other
+/// users see that this user is waiting for an answer.
 #[derive(Debug)]
 pub(crate) struct InFlightPermit {
     _counted: [Arc<()>; 2],
@@ -123,8 +136,8 @@ impl UserThrottle {
         }
     }
 
-    /// Waits until the user's time slice has space for a request; `None` if the request costs
-    /// nothing.
+    /// Waits until a request fits into the work that its user may do in one iteration of the event
+    /// loop. Returns the permit, or `None` if the request is exempt from that limit.
     pub(crate) async fn time_slice(&self, cost: RequestCost) -> Option<OwnedSemaphorePermit> {
         let of_root = || {
             u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|permits| *permits > 0)
@@ -133,7 +146,8 @@ impl UserThrottle {
         Arc::clone(&self.time_slice).acquire_many_owned(permits).await.ok()
     }
 
-    /// Waits until the user's window has space for a request, but at most [`WINDOW_WAIT_MAX`].
+    /// Waits until a request fits under its user's limit of reads or writes in flight. After
+    /// [`WINDOW_WAIT_MAX`], the request proceeds anyway.
     pub(crate) async fn window(&self, cost: RequestCost, is_write: bool) -> InFlightPermit {
         let window = async {
             let permits = self.permits(cost.window)?.min(WINDOW);
@@ -144,8 +158,9 @@ impl UserThrottle {
         InFlightPermit { _counted: counted, _window: window.await }
     }
 
-    /// Runs `parse` on a line with `bytes` bytes. Parsing can't be interrupted, so while other
-    /// users wait, an unprivileged user must pause between large lines.
+    /// Runs `parse` on a request line of `bytes` bytes. Parsing blocks the event loop. So if the
+    /// line is large and other users are waiting, an unprivileged user first pauses to make up for
+    /// its earlier large lines.
     pub(crate) async fn paced<T>(&self, bytes: usize, parse: impl FnOnce() -> T) -> T {
         if bytes <= PACED_BYTES || self.is_privileged || !self.do_others_wait() {
             return parse();
@@ -161,8 +176,8 @@ impl UserThrottle {
         parsed
     }
 
-    /// The number of permits that `cost` takes at the moment; `None` for a privileged user while no
-    /// other user waits.
+    /// Converts a request's `cost` to semaphore permits; it takes more while other users are
+    /// waiting. Returns `None` for root or the daemon's user if no other user waits.
     fn permits(&self, cost: usize) -> Option<u32> {
         let factor = match (self.do_others_wait(), self.is_privileged) {
             (true, true) => CONTENDED_COST / 4,

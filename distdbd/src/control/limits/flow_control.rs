@@ -14,14 +14,15 @@ use crate::control::limits::memory_budget::{
 use crate::control::limits::user_share::PerUserLimits;
 use crate::control::reply_writer::EncodedReplyLines;
 
-/// While a client's unread and expected answers exceed this size, its requests with large answers
-/// must wait.
+/// The limit for one client's unread answers plus the estimated size of those still to come. At
+/// this limit, its requests that may have large answers are delayed.
 const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
-/// The initial estimate for the size of a large answer.
+/// The size that flow control assumes for a large answer, until a connection has had real ones.
 const ANSWER_BYTES: usize = LONG_REPLIES_BYTES_MAX / 4;
 
-/// The lower bound of the estimate for the size of a large answer.
+/// Flow control estimates the size of a connection's next large answer from its recent ones. The
+/// estimate never falls below this size.
 const ANSWER_BYTES_MIN: usize = 64 * 1024;
 
 /// The counters that limit one connection's requests and unread answers. The queue of unread lines
@@ -35,23 +36,27 @@ pub(crate) struct ClientFlowControl {
     pub(crate) request_bytes: ConnectionMemoryShare,
     /// The memory that the queue of unread lines takes.
     pub(crate) unread: ConnectionMemoryShare,
-    /// When the client last read something, as a number from the counter in [`Self::note_read`].
+    /// Orders the connections by when their clients last read a reply: lower means longer ago. It
+    /// is a sequence number, not a time.
     read_at: AtomicU64,
-    /// The number of requests whose last line was not written yet. The reader limits it.
+    /// The number of requests whose answer was not completely written to the client yet. At its
+    /// limit, no more requests are read from the connection.
     pub(crate) outstanding: AtomicUsize,
     /// The number of outstanding requests without an id; at most one.
     pub(crate) requests_without_id: AtomicUsize,
     /// The numbers of unanswered requests whose answers may be large. Index 0 counts those that may
     /// wait for other nodes, and index 1 those that this node answers alone.
     long_replies: [AtomicUsize; 2],
-    /// The estimated size of the next large answer. It rises to the largest recent answer, and then
-    /// decays.
+    /// The estimated size of this connection's next large answer, used to limit how many are
+    /// requested at once. A larger answer raises the estimate, and each answered request lowers it
+    /// a little.
     answer_bytes: AtomicUsize,
     /// The number of watch lines that were not written yet.
     pub(crate) watch_lines: AtomicUsize,
     /// The size of the keys and values in the watch lines that were not written yet.
     pub(crate) watch_bytes: AtomicUsize,
-    /// Notified after each write to the client, which wakes a reader that waits for these counters.
+    /// Notified after each write to the client. The task that reads requests waits on this while
+    /// the connection is at one of its limits.
     pub(crate) written: Notify,
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
@@ -115,8 +120,8 @@ impl ClientFlowControl {
         self.answer_bytes.store((bytes - bytes / 8).max(ANSWER_BYTES_MIN), Ordering::Relaxed);
     }
 
-    /// Whether the client has few enough unread and expected bytes for another request with a large
-    /// answer.
+    /// Whether to admit another request that may have a large answer. The client's unread answers,
+    /// plus the estimated size of those still to come, must be below their limit.
     pub(crate) fn allows_long_reply(&self, is_local: bool) -> bool {
         let long_replies = self.long_replies[usize::from(is_local)].load(Ordering::Relaxed);
         let coming = long_replies * self.answer_bytes.load(Ordering::Relaxed);
@@ -128,19 +133,22 @@ impl ClientFlowControl {
         self.unread.bytes() > 0
     }
 
-    /// Restarts the time for which the client counts as stalled. Called when the client has read
-    /// something, and when its empty queue gets a line.
+    /// Marks the client as having just read its replies. When memory is short, clients that have
+    /// not read for longest are disconnected first. This is also called when the client's empty
+    /// queue gets a line, since it had nothing to read until then.
     pub(crate) fn note_read(&self) {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.read_at.store(COUNT.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// A number that is lowest for the connection whose client has read nothing for longest.
+    /// Returns a sequence number for the client's last read of a reply. When unread replies take
+    /// too much memory, a user's connections with the lowest numbers are closed first.
     pub(crate) fn read_at(&self) -> u64 {
         self.read_at.load(Ordering::Relaxed)
     }
 
-    /// Subtracts lines that were written to the client from the counters, and wakes the reader.
+    /// Records that `lines` were written to the client: subtracts them from the flow control
+    /// counters, and wakes the task that reads requests, which may be waiting at a limit.
     pub(crate) fn count(&self, lines: &EncodedReplyLines) {
         self.outstanding.fetch_sub(lines.requests, Ordering::Relaxed);
         self.requests_without_id.fetch_sub(lines.requests_without_id, Ordering::Relaxed);

@@ -33,45 +33,48 @@ use crate::control::limits::user_share::{PerUserLimits, PermitPool, UserQuotaPer
 use crate::control::user_lookup::UserNameCache;
 use crate::directories::is_privileged;
 
-/// How long a client may take to send a long line while others wait for its permit. Normal clients
-/// need milliseconds.
+/// Only a few clients at a time may send a long request line. While others are waiting to do so, a
+/// client must finish its line within this time, or is disconnected. Normal clients need
+/// milliseconds.
 const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The lowest rate at which a long line must arrive through an agent while other clients wait for
-/// its permit. Many lines at this rate fit into 2 Mbit/s.
+/// The minimum rate at which a client behind an agent must send a long request line, while other
+/// clients are waiting to send theirs. It is low enough that many such clients can share a link of
+/// 2 Mbit/s.
 const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 
-/// How far a long line through an agent may fall behind its minimum rate. A lost packet stops a
-/// link for a while.
+/// How far a long request line that an agent relays may fall behind its minimum transfer rate. This
+/// allows for a lost packet, which stalls the agent's link for a while.
 const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The agents of one role may hold this many connections for each one that is still free, so they
-/// never take all.
+/// The agents of one role together may hold at most this many times the number of connections that
+/// are still free. So one role can never take all connections.
 const ROLE_FACTOR: usize = 3;
 
-/// The bytes that a connection may take even if the budget is exhausted: enough for a short line or
-/// two.
+/// The memory that a connection may use even if the budget for all clients is exhausted: enough for
+/// one or two short lines.
 const GUARANTEED_BYTES: usize = 8 * 1024;
 
-/// One connection may take at most `1 / PARTS` of the free budget.
+/// One connection may use at most `1 / PARTS` of what is still free in the clients' memory budget.
 const PARTS: usize = 4;
 
 /// The memory for all watches. One user may take a quarter, which holds about 120,000 watches with
 /// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-/// A user's memory for watches, per unit of `--user-limit`. A limit below the default thus also
-/// lowers the number of watches.
+/// A user's memory limit for watches is this many bytes multiplied by `--user-limit`. So lowering
+/// that flag also lowers the number of watches.
 const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
 
-/// The memory of watches is counted in units of this size, because a semaphore on a 32-bit machine
-/// can't count all of it in bytes.
+/// The bytes of watch memory that one semaphore permit stands for. With one permit per byte, the
+/// total would exceed a semaphore's maximum on a 32-bit machine.
 const WATCH_PERMIT_BYTES: usize = 16;
 
 /// The estimated memory that a request takes in the node's tables, in addition to its line.
 pub(crate) const REQUEST_BYTES: usize = 1024;
 
-/// With more users than this in the budget, it forgets those that have no connection.
+/// Once the table of per-user limits has more entries than this, users without a connection are
+/// removed from it.
 const USERS_KEPT: usize = 256;
 
 /// The memory and the permits that all clients of this node share.
@@ -109,27 +112,31 @@ pub(crate) struct RequestPermits {
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
     pub(crate) list: Option<UserQuotaPermit>,
-    /// The request's permit under the limit of open requests; for a watch, its memory.
+    /// Counts the request towards its user's limit of open requests. For a watch, it counts towards
+    /// the memory limit for watches instead.
     pub(crate) _request: UserQuotaPermit,
     pub(crate) in_flight: Option<InFlightPermit>,
-    /// The request's part of the user's time slice.
+    /// Counts the request towards the work that its user may do in one iteration of the event loop.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
     /// When the request was read, which is before it waited for these permits.
     pub(crate) read_at: Option<std::time::Instant>,
 }
 
 impl RequestPermits {
-    /// Takes the memory for a watch whose request has `line_bytes` bytes; `None` if there is too
-    /// little. This does not wait, because the connection's next request may cancel another watch.
+    /// Reserves memory for a watch whose request line has `line_bytes` bytes; `None` if too little
+    /// is free. It does not wait: that would block the connection's next request, which might free
+    /// memory by cancelling a watch.
     pub(crate) fn for_watch(share: &PerUserLimits, line_bytes: usize) -> Option<Self> {
         // The line counts twice: its keys are stored in the watch, and in the index of watches.
         let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
     }
 
-    /// Frees the permits of a request that must wait for a slow link, so that it does not block
-    /// other requests. A write keeps its list permit, since its answer can't be refused once it is
-    /// applied.
+    /// Releases a request's scheduling permits and its `list` permit while the request is held back
+    /// for a slow link, so that it does not block other requests.
+    ///
+    /// A write keeps its `list` permit, which allows a large answer. Once the write is applied, it
+    /// is too late to refuse it for lack of that permit.
     pub(crate) fn release_while_held(&mut self, is_write: bool) {
         self.time_slice = None;
         self.in_flight = None;
@@ -196,8 +203,8 @@ impl ClientMemoryBudget {
         left.is_some_and(|left| held + more <= ROLE_FACTOR * left)
     }
 
-    /// Returns the limits of a user, and creates them if necessary. A `uid` above `u32::MAX` stands
-    /// for an agent.
+    /// Returns the resource limits that all connections of the user `uid` share, and creates them
+    /// at first use. An agent counts as one user, with a `uid` above `u32::MAX`.
     pub(crate) fn share(&self, uid: u64) -> Arc<PerUserLimits> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
@@ -222,8 +229,8 @@ impl ClientMemoryBudget {
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
     }
 
-    /// Creates the two memory counters of a new connection: for its requests, and for its unread
-    /// answers.
+    /// Creates two counters of the memory that a new connection uses. The first is for its open
+    /// requests, and the second for the answers that its client has not read.
     pub(super) fn parts(
         &self,
         share: &PerUserLimits,
@@ -250,8 +257,8 @@ impl ClientMemoryBudget {
         self.unread_bytes() > UNREAD_BYTES_MAX
     }
 
-    /// Whether unread answers are far enough below their limit that they won't exceed it again at
-    /// once.
+    /// Whether the clients' unread answers take at most 7/8 of their memory limit. The margin keeps
+    /// the limit from being exceeded again right after slow clients were disconnected.
     pub(crate) fn is_well_below_unread_limit(&self) -> bool {
         self.unread_bytes() <= UNREAD_BYTES_MAX / 8 * 7
     }
@@ -279,7 +286,8 @@ impl ConnectionMemoryShare {
         self.own.load(Ordering::Relaxed)
     }
 
-    /// Whether the connection may hold a total of `bytes` at the moment.
+    /// Whether this connection may use `bytes` of memory in total. Its limit depends on how much of
+    /// the clients' shared budget is free at the moment.
     pub(crate) fn allows(&self, bytes: usize) -> bool {
         let mut left = self.all_max.saturating_sub(self.all.load(Ordering::Relaxed));
         if !self.is_privileged {
@@ -289,7 +297,8 @@ impl ConnectionMemoryShare {
         bytes <= GUARANTEED_BYTES.max(left / PARTS)
     }
 
-    /// Adds `bytes` to the connection's count if its limit allows that. Returns whether it did.
+    /// Adds `bytes` to the connection's memory use, unless that would exceed its limit. Returns
+    /// whether the bytes were added.
     #[must_use]
     pub(crate) fn take(&self, bytes: usize) -> bool {
         let is_writable = self.allows(self.bytes() + bytes);
@@ -325,10 +334,12 @@ impl Drop for ConnectionMemoryShare {
 #[derive(Debug)]
 pub(crate) struct LargeRequestPermit {
     permit: UserQuotaPermit,
-    /// After this time, the connection loses the permit if other clients need it.
+    /// When the large request must be complete. After that, the connection is closed if other
+    /// clients are waiting to send a large request.
     deadline: Instant,
-    /// How many more received bytes can postpone `deadline`. The limit keeps a client from holding
-    /// the permit forever by sending one line after another.
+    /// For a client behind an agent, each received byte postpones `deadline`, but only for this
+    /// many more bytes. Without that limit, the client could keep the permit forever by sending one
+    /// large request after another.
     credit_bytes: usize,
 }
 
@@ -343,7 +354,8 @@ impl LargeRequestPermit {
         Self { permit, deadline: Instant::now() + time, credit_bytes }
     }
 
-    /// Postpones the deadline of a relayed line, because `bytes` more bytes have arrived.
+    /// Records that `bytes` more bytes of a large request have arrived. If an agent relays the
+    /// request, this postpones the deadline for completing it.
     pub(crate) fn on_read(&mut self, bytes: usize) {
         let credited = bytes.min(self.credit_bytes);
         self.credit_bytes -= credited;
@@ -352,8 +364,9 @@ impl LargeRequestPermit {
     }
 }
 
-/// Runs `future` while a large request holds `permit`. Returns `None` instead if the permit's
-/// deadline has passed, and other clients may be waiting for one.
+/// Runs `future`, but gives up and returns `None` if the connection has held `permit` past its
+/// deadline while other clients may be waiting to send a large request. Without a permit, there is
+/// no time limit.
 pub(crate) async fn unless_permit_is_needed<T>(
     permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,

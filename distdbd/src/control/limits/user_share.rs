@@ -23,15 +23,18 @@ pub(super) struct PermitPool {
 }
 
 impl PermitPool {
-    /// Creates a pool of `all` permits; `None` sets no limit for privileged users. An unprivileged
-    /// user gets a quarter of `divided` or of `all`, whichever is less.
+    /// Creates a pool with `all` permits in total. If `all` is `None`, only unprivileged users are
+    /// limited.
+    ///
+    /// Each unprivileged user may take a quarter of `divided`, or of `all` if that is less.
+    /// Together they may take three such quarters.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
         let permits = |count| Arc::new(Semaphore::new(count));
         Self { all: all.map(permits), unprivileged: permits(3 * quarter), quarter }
     }
 
-    /// The permits that unprivileged users can still take.
+    /// Returns how many more permits of this pool the unprivileged users together can take.
     pub(super) fn free(&self) -> usize {
         let limits = self.all.iter().map(|limit| limit.available_permits());
         limits.fold(self.unprivileged.available_permits(), usize::min)
@@ -43,7 +46,8 @@ impl PermitPool {
     }
 }
 
-/// A user needs a permit from each of these semaphores. The narrowest limit comes first.
+/// The semaphores that limit one user's use of a resource: its own limit, that of all unprivileged
+/// users, and the total limit. The user takes a permit from each that applies, in this order.
 #[derive(Debug)]
 pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 
@@ -79,7 +83,8 @@ impl UserSemaphores {
 }
 
 impl UserQuotaPermit {
-    /// Whether any semaphore of this permit is exhausted, so that another client may be waiting.
+    /// Whether another client may be waiting for this permit, because one of the semaphores that it
+    /// was taken from has no permits left.
     pub(super) fn may_have_waiters(&self) -> bool {
         self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
     }

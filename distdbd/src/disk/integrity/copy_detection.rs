@@ -104,14 +104,16 @@ impl SubvolumeId {
     }
 }
 
-/// Pads `mark` to the fixed length of the lock file's line, so that it overwrites all of an earlier
-/// line.
+/// Pads `mark`, the line to store in the data directory's lock file, to a fixed length. So writing
+/// it in place leaves nothing of an earlier, longer line.
 pub(crate) fn padded(mark: &str) -> String {
     format!("{mark:<63}\n")
 }
 
-/// Returns the identity line to write to the lock file; `None` if the file needs no change. Fails
-/// if the directory is a copy, unless `is_moved` says that it has replaced the original.
+/// Checks whether the data directory is a copy, by comparing the lock file's inode and creation
+/// time with those recorded in it. Fails for a copy, unless `is_moved` (`--moved`) is set.
+///
+/// Returns the line to record in the lock file, or `None` if the file needs no change.
 pub(crate) fn needed_mark(
     directory: &Path,
     lock: &mut File,
@@ -124,7 +126,8 @@ pub(crate) fn needed_mark(
     if noted.starts_with(twin_mark::LINE) {
         return Ok(None);
     }
-    // Earlier versions recorded the identity of the directory, not that of the lock file.
+    // The lock file records its own inode and creation time, to detect copies. Earlier versions
+    // recorded those of the directory instead, so accept them too.
     let is_of_directory = |noted: FileIdentity| {
         File::open(directory)
             .and_then(|opened| FileIdentity::of(&opened))
@@ -141,12 +144,12 @@ pub(crate) fn needed_mark(
     Ok(Some(present.line()))
 }
 
-/// Refuses a copied directory like [`needed_mark`], and records the lock file's identity in that
-/// file.
+/// Fails if the data directory is a copy of another one, unless `is_moved` (`--moved`) is set.
+/// Otherwise records the lock file's inode and creation time in that file, to detect later copies.
 pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), DaemonError> {
     let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
     match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {
-        // A full disk is no reason not to start: the next start can write the mark.
+        // Start even if the disk is too full to update the lock file. The next start tries again.
         Err(error) if is_full(&error) => Ok(()),
         outcome => outcome.map_err(|error| failure(directory, error)),
     }

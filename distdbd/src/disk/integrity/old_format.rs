@@ -12,8 +12,8 @@ use crate::process::DaemonError;
 /// The first bytes of the `node` file in format 2: the magic string and the format number.
 const FORMAT_2: [u8; 8] = *b"distdb\0\x02";
 
-/// Fails, with the steps for a migration, if the directory has format 2. Nothing is written, so the
-/// old version can still use the directory.
+/// Fails if the data directory has format 2, which only distdb 0.1 can read. The error lists the
+/// steps for a migration. Nothing is written, so distdb 0.1 can still use the directory.
 pub(crate) fn check(directory: &Path) -> Result<(), DaemonError> {
     let mut begin = [0; FORMAT_2.len()];
     let read =

@@ -15,10 +15,12 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use crate::disk::segments::direct_io::BLOCK_BYTES;
 
-/// How many bytes from the start of a write are kept as its sample: enough to include its checksum.
+/// How many bytes from the start of a write are remembered, to check later that the file still
+/// contains them. This is enough to include the write's checksum.
 const SAMPLE_BYTES: usize = 64;
 
-/// The least time between two checks, because each check delays the log while the disk reads.
+/// The minimum time between checks that the data files still contain recent writes. Each check
+/// reads from the disk, which delays writes to the log.
 const INTERVAL: Duration = Duration::from_millis(750);
 
 /// Keeps samples of recent writes to each file, and checks that the files still contain them.
@@ -31,12 +33,15 @@ pub(crate) struct DiskReadBackCheck {
 #[derive(Debug)]
 struct FileReadBackSamples {
     first: ReadBackSample,
-    /// The latest write that began in an earlier block than `latest`. A direct write rewrites its
-    /// whole block, so a sample in the current block could match even in an older copy.
+    /// A sample of the latest write that began in an earlier block than `latest`.
+    ///
+    /// `latest` alone may not show that an older copy has replaced the file: direct I/O rewrites
+    /// the whole current block, and so can put that sample back.
     settled: ReadBackSample,
     latest: ReadBackSample,
-    /// `settled` and `latest` as of the previous check. If a copy has replaced the file since,
-    /// later writes may have gone into the copy, and so prove nothing.
+    /// The samples `settled` and `latest` as they were at the previous check. They reveal an older
+    /// copy that has replaced the file since then. Newer samples may not, because their writes may
+    /// have gone into the copy.
     earlier: [ReadBackSample; 2],
     /// The file's inode and change time at the previous check. An unchanged file is not read again.
     version: Option<(u64, i64, i64)>,
@@ -70,21 +75,22 @@ impl DiskReadBackCheck {
         }
     }
 
-    /// Drops the samples of a file that the node itself replaces or removes.
+    /// Stops checking the file `name` for lost writes. Call this when the node itself replaces or
+    /// removes the file.
     pub(crate) fn forget(&mut self, name: &str) {
         self.files.remove(name);
     }
 
-    /// Returns the name of a file that has lost one of its sampled writes. Checks at most once per
-    /// [`INTERVAL`].
+    /// Returns the name of a file that no longer contains bytes that this process wrote to it, as
+    /// when an older copy has replaced it. Checks at most once per [`INTERVAL`].
     pub(crate) fn find_reverted_file(&mut self, directory: &Path, now: Instant) -> Option<String> {
         if self.next_check.is_some_and(|next| now < next) {
             return None;
         }
         self.next_check = Some(now + INTERVAL);
         self.files.iter_mut().find_map(|(name, file)| {
-            // Ignore errors: the directory listing reports missing and short files, and the next
-            // write reports a failed disk.
+            // Report only changed content, and ignore I/O errors. A separate check of the directory
+            // finds missing and truncated files, and the next write finds a failed disk.
             matches!(file.check(&directory.join(name)), Ok(false)).then(|| name.clone())
         })
     }
@@ -99,7 +105,8 @@ impl FileReadBackSamples {
             return Ok(true);
         }
         let file = File::open(path)?;
-        // Turn off read-ahead, whose cached pages direct writes would have to evict.
+        // Turn off read-ahead. It would fill the page cache with pages that the log's direct I/O
+        // writes must then evict.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
         for ReadBackSample { offset, bytes } in
             self.earlier.iter().chain([&self.first, &self.latest])

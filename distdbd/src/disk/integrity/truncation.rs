@@ -43,10 +43,12 @@ impl KnownFileLengths {
         self.seen.insert(name, length);
     }
 
-    /// Records a file's current length, or returns false if the file was truncated. The old length
-    /// is then kept, so that the loss still shows when the node needs the file.
+    /// Records the current length of the file `name`, to detect a later truncation. Returns false
+    /// if the file is shorter than before. The old length is then kept, so that later checks report
+    /// the truncation too.
     pub(crate) fn record(&mut self, directory: &Path, name: &str) -> bool {
-        // A missing file is reported by the next directory listing.
+        // A missing file does not count as truncated. The next listing of the data directory
+        // detects it.
         let Ok(found) = fs::metadata(directory.join(name)) else { return true };
         let is_intact = !self.is_truncated(name, FileLength::of(&found));
         if is_intact {

@@ -20,23 +20,27 @@ use crate::process::DaemonError;
 
 const FILE: &str = "TWIN";
 
-/// The start of the lock file's line in a marked directory.
+/// The lock file starts with this text if the node has a twin: another process that has run as the
+/// same member, from a copy of the data directory.
 pub(super) const LINE: &str = "0 twin";
 
-/// The description of a twin in log and error messages.
+/// The text with which logs and errors report that two processes have run as the same member.
 pub(crate) const CAUSE: &str = "this node has a twin: another process has run as the same member, from a copy or clone of \
      the same data directory";
 /// The advice in all messages about a twin.
 pub(crate) const ADVICE: &str = "stop both, and replace the node: distdbctl member invite --name NAME, then join with an empty \
      directory. To override, start it once with --moved; see distdbctl help restore";
 
-/// Whether the directory is marked as having a twin.
+/// Whether the data directory records that its node has a twin: another process that has run as the
+/// same member.
 pub(crate) fn exists(directory: &Path) -> bool {
     directory.join(FILE).exists()
         || fs::read(directory.join(LOCK)).is_ok_and(|line| line.starts_with(LINE.as_bytes()))
 }
 
-/// Writes both parts of the twin mark. Succeeds if at least one part is durable.
+/// Records in the data directory that another process has run as the same member. This is written
+/// both to the lock file and as a `TWIN` file. A full disk may refuse either, so one is enough for
+/// success.
 pub(crate) fn write(directory: &Path) -> io::Result<()> {
     let line = copy_detection::padded(LINE);
     let lock =
@@ -46,7 +50,8 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     lock.and_then(|lock| lock.sync_all()).or(file)
 }
 
-/// Removes the twin mark from a directory that this process has locked.
+/// Removes the record that another process has run as the same member. This process must have
+/// locked the data directory.
 pub(crate) fn clear(directory: &Path) -> Result<(), DaemonError> {
     let remove = || -> io::Result<File> {
         match fs::remove_file(directory.join(FILE)) {

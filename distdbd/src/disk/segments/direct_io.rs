@@ -25,12 +25,14 @@ pub(crate) const BLOCK_BYTES: usize = 4096;
 /// latency.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The length to which a write is padded with zeros if it reaches blocks that were never written.
-/// It is padded only if a second write of its size would fit into the zeros.
+/// The length to which a direct write is padded with zeros when it reaches blocks that were never
+/// written. A write of more than half this length is not padded.
 ///
-/// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
-/// The first write to each of its blocks also changes the file's metadata, which slows the sync.
-/// Buffered writes get no padding: on btrfs, a sync takes as long with it as without.
+/// The first write to a block also changes the file's metadata, which slows the sync. Padding
+/// spares the following writes that cost. It matters in segments that were needed too soon to be
+/// filled with zeros, such as a node's first.
+///
+/// Buffered writes are not padded: on btrfs, that does not speed up the sync.
 const FILL_BYTES: usize = 256 * 1024;
 
 /// The file system type of XFS, which nix does not define for musl.
@@ -44,7 +46,8 @@ pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 pub(crate) struct DirectIoSegment {
     file: File,
     file_bytes: u64,
-    /// All blocks before this offset have been written.
+    /// The offset at which the file's allocated but never written blocks begin. A short write
+    /// beyond it is padded with zeros, to speed up the following syncs.
     filled: u64,
     buffer: Vec<u8>,
     /// The file offset at which the last write ended; `None` before the first write, or after an
@@ -58,11 +61,12 @@ impl DirectIoSegment {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(OFlag::O_DIRECT.bits());
         let file = options.open(path).ok().filter(supports_direct_io)?;
-        // Drop the cached zeros now, or each direct write would have to evict them first.
+        // Filling the segment with zeros may have left pages in the page cache. Drop them now, or
+        // each direct write would have to evict some first.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         let file_bytes = file.metadata().ok()?.len();
-        // The first hole is where the unwritten blocks begin: reserved blocks count as a hole
-        // unless they are cached.
+        // Find the first block that was never written. `SEEK_HOLE` reports allocated but unwritten
+        // blocks as a hole, provided that they are not in the page cache.
         let filled = seek(&file, SeekFrom::Hole(0)).unwrap_or(file_bytes);
         let buffer = vec![0; BLOCK_BYTES + WRITE_BYTES_MAX];
         Some(Self { file, file_bytes, filled, buffer, end: None })
@@ -117,8 +121,8 @@ impl DirectIoSegment {
         if start + needed as u64 <= self.filled || needed > FILL_BYTES / 2 {
             return needed;
         }
-        // Never pad into the file's last block: that could restore the length of a truncated file,
-        // and hide the loss.
+        // End the zero padding before the file's last block. If someone has truncated the file,
+        // writing that block would restore its length, and the truncation would go unnoticed.
         let left = usize::try_from(self.file_bytes - start - 1).unwrap_or(usize::MAX);
         needed.max(FILL_BYTES.min(left - left % BLOCK_BYTES))
     }

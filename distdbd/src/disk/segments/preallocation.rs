@@ -26,9 +26,11 @@ use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
 use crate::disk::temp_file::TempFile;
 
-/// How long the event loop waits for a reservation: half of the default election timeout. A full
-/// disk must report its error within this time, although XFS and btrfs first flush their caches.
-/// The wait is not shortened if there is ample free space, because a quota may still apply.
+/// How long the event loop waits for the disk space of a new log segment, before it assumes
+/// success. This is half of the default election timeout.
+///
+/// It must be long enough for a full disk to report its error, which XFS and btrfs do only after
+/// flushing their caches. It applies even with ample free space, because a quota may be exhausted.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A segment that a background thread is reserving and filling with zeros. Without the zeros, the
@@ -38,7 +40,8 @@ pub(crate) struct SegmentPreallocation {
     pub(crate) name: String,
     bytes: u64,
     begun: Instant,
-    /// Receives a handle of the segment's file once its space is reserved.
+    /// The background thread sends the log segment's file here once it has allocated the disk
+    /// space.
     reserved: Receiver<File>,
     pub(crate) pace: ZeroFillPacer,
     thread: JoinHandle<io::Result<TempFile>>,
@@ -48,22 +51,27 @@ pub(crate) struct SegmentPreallocation {
 #[derive(Debug)]
 pub(crate) struct PreallocatedSegment {
     pub(crate) name: String,
-    /// The segment's file; `None` once a reservation has timed out. Further growth is then left to
-    /// the log writer.
+    /// The log segment's file. It is `None` once allocating disk space for it has timed out; from
+    /// then on, only the log writer's thread extends the file.
     file: Option<Arc<File>>,
-    /// The segment's length once the log writer has made the queued changes.
+    /// The length that the segment's file will have after the log writer's thread has run the
+    /// operations that are already queued.
     pub(crate) bytes: u64,
-    /// The length that the log relies on. The segment must reach it before it is written.
+    /// The length that the log was told this segment has. If the file is still shorter, it must be
+    /// extended before the log writes to it.
     promised_bytes: u64,
 }
 
-/// The outcome of [`PreallocatedSegment::grow`].
+/// The outcome of allocating more disk space for the next log segment with
+/// [`PreallocatedSegment::grow`].
 pub(crate) enum SegmentGrowOutcome {
-    /// No reservation was started: the segment is long enough, or the log writer will extend it.
+    /// No disk space was allocated now: the log segment is long enough, or the log writer's thread
+    /// will extend it later.
     Unchanged,
-    /// The space is reserved.
+    /// The additional disk space for the log segment is allocated.
     Done,
-    /// The reservation has timed out. The log writer must run this operation, which waits for it.
+    /// Allocating the disk space has not finished in time, and continues in the background. Queue
+    /// this operation for the log writer, which then waits for the allocation.
     Running(QueuedDiskOperation),
 }
 
@@ -82,10 +90,12 @@ impl SegmentPreallocation {
         let (pace, pauses) = zero_fill_pacing::start();
         let thread = spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
-            // Sending fails if the event loop has stopped waiting.
+            // Report that the disk space is allocated. This fails only if the event loop has given
+            // up waiting for the report.
             let _ = result_sender.send(temporary.file().try_clone()?);
-            // Pace only for direct I/O. Pacing evicts the zeros from the page cache, where buffered
-            // writes need them.
+            // Write the zeros with pauses only if the log will use direct I/O. Each pause also
+            // drops the zeros from the page cache, and buffered log writes need those pages to stay
+            // cached.
             let is_paced = sync && direct_io::supports_direct_io(temporary.file());
             fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
                 .map(|()| temporary)
@@ -97,9 +107,9 @@ impl SegmentPreallocation {
         self.thread.is_finished()
     }
 
-    /// Waits until the space is reserved, but at most until `timeout` after the start of the
-    /// thread. Returns the segment, and the log writer's operation that gives the file its final
-    /// name.
+    /// Waits for the background thread to allocate the segment's disk space, until `timeout` after
+    /// that thread's start at the latest. Returns the segment, and an operation for the log writer
+    /// that renames the temporary file.
     pub(crate) fn take(
         self,
         timeout: Duration,
@@ -151,8 +161,8 @@ impl PreallocatedSegment {
         Ok(growth)
     }
 
-    /// Returns the log writer's operation that extends the file to the length that the log relies
-    /// on, and syncs it. `None` if the file is long enough.
+    /// If the segment's file is shorter than the log was told, returns an operation for the log
+    /// writer that extends and syncs the file. Otherwise returns `None`.
     pub(crate) fn into_last_growth(self) -> Option<QueuedDiskOperation> {
         let Self { name, bytes, promised_bytes, .. } = self;
         (promised_bytes > bytes).then(|| -> QueuedDiskOperation {
@@ -193,8 +203,8 @@ fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     Ok(attempts.find(|outcome| *outcome != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
 }
 
-/// Writes `bytes` zeros in pieces. Calls `pause` between the pieces, and starts the writeback
-/// whenever that returns true.
+/// Fills a new log segment with `bytes` zeros, and calls `pause` between the writes. Whenever
+/// `pause` returns true, the kernel is told to start flushing the zeros to the disk.
 fn fill(temporary: &mut TempFile, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
     static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
     let mut left = bytes;
@@ -203,7 +213,8 @@ fn fill(temporary: &mut TempFile, bytes: u64, pause: impl Fn() -> bool) -> io::R
         temporary.write(piece)?;
         left -= piece.len() as u64;
         if left > 0 && pause() {
-            // This starts the writeback, without the cost of a sync.
+            // `POSIX_FADV_DONTNEED` makes the kernel start flushing the zeros to the disk, at less
+            // cost than a sync.
             let _ = posix_fadvise(temporary.file(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         }
     }

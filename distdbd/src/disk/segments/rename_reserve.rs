@@ -16,7 +16,8 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, statfs};
 
 use crate::disk::segments::direct_io::XFS_SUPER_MAGIC;
 
-/// An unnamed file that holds disk space for a later rename; `None` where no space is held.
+/// An unnamed file that holds a little disk space, so that a new log segment can be renamed even on
+/// a full disk. `None` if no space is held, as on file systems that need none for a rename.
 #[derive(Debug, Default)]
 pub(crate) struct RenameSpaceReserve(Option<File>);
 
@@ -38,15 +39,17 @@ impl RenameSpaceReserve {
         }
     }
 
-    /// Renames a file. If the disk is too full for that, frees the reserved space and tries again.
+    /// Renames a file. If that fails because the disk is full, frees the space that this value
+    /// holds in reserve, and tries again.
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let Some(file) = &self.0 else { return fs::rename(from, to) };
         let retry = |outcome: io::Result<()>, free: fn(&File) -> io::Result<()>| match outcome {
             Err(error) if is_full(&error) => free(file).and_then(|()| fs::rename(from, to)),
             outcome => outcome,
         };
-        // Retry at once, before another process takes the freed space. Then retry after a sync,
-        // because ext4 reuses the space only then.
+        // If the disk is full, truncate the reserve file and retry at once, before another process
+        // takes the space. If that fails too, sync and retry again: ext4 reuses freed space only
+        // after a sync.
         let outcome = retry(fs::rename(from, to), |file| file.set_len(0));
         retry(outcome, File::sync_all)
     }

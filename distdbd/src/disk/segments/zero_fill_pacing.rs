@@ -4,28 +4,36 @@
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
-/// How many zeros are written between two pauses.
+/// A new log segment is filled with zeros in writes of this size, with pauses between them.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
 
-/// The length of a pause between two pieces of zeros, unless the growth of the log ends it early.
+/// The longest pause between two writes of zeros to the next log segment. Pauses are skipped as the
+/// log grows, so that the segment is ready in time.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// Whenever the log has grown by this many bytes, the thread that writes the zeros skips one pause.
-/// It starts when the current segment is half full, and so has no pause left at three quarters.
+/// The thread that fills the next segment with zeros skips one pause for each this many bytes
+/// written to the log.
+///
+/// Filling begins when the current segment is half full. At this rate, all pauses are skipped by
+/// the time that it is three quarters full.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
-/// The most pauses that can be skipped in advance: as many as filling the largest segment has.
+/// The maximum number of queued signals to skip a pause while a log segment is filled with zeros.
+/// It equals the number of pauses for the largest segment, 1 GiB.
 const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
-/// Speeds up the filling of the next segment as the log grows. Dropping it ends all pauses.
+/// Controls the background thread that fills the next log segment with zeros: the faster the log
+/// grows, the more pauses that thread skips. Once this is dropped, the thread no longer pauses.
 #[derive(Debug)]
 pub(crate) struct ZeroFillPacer {
     skips: SyncSender<()>,
-    /// The bytes written to the log since the last skipped pause.
+    /// The bytes written to the log since the thread that fills the next segment with zeros was
+    /// last told to skip a pause.
     logged: usize,
 }
 
-/// Makes the thread that writes the zeros pause, unless the [`ZeroFillPacer`] skips the pause.
+/// The pauses of the thread that fills the next log segment with zeros. The [`ZeroFillPacer`] can
+/// cut each pause short.
 #[derive(Debug)]
 pub(super) struct ZeroFillPauses(Receiver<()>);
 
@@ -45,8 +53,9 @@ impl ZeroFillPacer {
 }
 
 impl ZeroFillPauses {
-    /// Pauses for `at_most`, unless the pause is skipped. Returns false once the log needs the
-    /// segment.
+    /// Sleeps for `at_most` between two writes of zeros, or less if the [`ZeroFillPacer`] says to
+    /// hurry. Returns false without sleeping once the pacer is dropped, which means that the log
+    /// needs the segment.
     pub(super) fn wait(&self, at_most: Duration) -> bool {
         self.0.recv_timeout(at_most) != Err(RecvTimeoutError::Disconnected)
     }

@@ -27,12 +27,13 @@ use crate::join::own_address::Ipv6Interface;
 
 const ROUND: Duration = Duration::from_secs(2);
 
-// The numbers of the two networks. The private one connects the sites only while the VPN is up.
+// The ids of the two simulated networks. The private network connects the two simulated sites only
+// while the VPN is up.
 const PRIVATE: u16 = 1;
 const PUBLIC: u16 = 2;
 
 const FLOATING_HOST: u16 = 99;
-/// Addresses with this host number or a higher one are temporary.
+/// A simulated address is a temporary IPv6 address if its last segment is at least this number.
 const TEMPORARY_HOST: u16 = 1_000;
 
 struct SimulatedMember {
@@ -276,8 +277,9 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Runs one round on each running member. The network changes with probability `chance` before
-    /// the round, and with a quarter of that before each test.
+    /// Simulates one round of address checks on each running member. Before the round, the network
+    /// changes with probability `chance`. Before each test of an address, it changes with a quarter
+    /// of that probability.
     fn play_round(&mut self, chance: f64) {
         self.now = self.now + ROUND;
         if self.rng.random_bool(chance) {
@@ -357,8 +359,9 @@ impl SimulatedNetwork {
         let members: Vec<_> = self.peers(usize::MAX).collect();
         let returns = self.members.iter().map(|member| member.returns).max().unwrap_or(0);
         let wait = RETURN_WAIT_MAX.min(RETURN_WAIT_MIN * 2_u32.pow(returns + 1));
-        // A first member without seeds ranks its addresses by those of the others, so it may have
-        // to wait a second time.
+        // Allow twice the time for one change of address. A member without seeds ranks its
+        // addresses by the routes to the other members, so it may change again after they have
+        // changed.
         let deadline = self.now + (wait + GRACE_TIME + RETURN_TEST_PAUSE + ROUND * 10) * 2;
         while let Some(at) = members.iter().find(|at| !self.is_settled(**at)) {
             assert!(self.now < deadline, "{at} stays at {}", self.members[*at].advertised);
