@@ -53,7 +53,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 /// pause between attempts applies.
 const EAGER_ATTEMPTS: u32 = 10;
 /// Absent non-voters are dialled rarely: the pause for each is this time multiplied by the number
-/// of absent members. So the node makes at most ten such attempts a second in total.
+/// of absent members. So these slow retries add up to about ten attempts a second.
 const PAUSE_PER_ABSENT_MEMBER: Duration = Duration::from_millis(100);
 
 /// The pause between attempts to dial a `--join` address while there is a leader and all voters are

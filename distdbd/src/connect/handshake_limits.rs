@@ -21,9 +21,9 @@ use crate::peers::handshake::HandshakeError;
 /// finish.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How often an agent's handshake yields before it begins, so that the accept loop can take this
-/// many more connections. That keeps the kernel's backlog short: agents wait in this process
-/// instead, where the connections of members can overtake them.
+/// How many times an agent's handshake yields before it begins, so that the accept loop can take up
+/// to this many more connections. That keeps the kernel's backlog short: agents wait in this
+/// process instead, where the connections of members can overtake them.
 const ACCEPTS_PER_AGENT: usize = 4;
 
 /// Waits until an agent's handshake may begin, or fails after [`WAIT_MAX`]. Refusing an agent at

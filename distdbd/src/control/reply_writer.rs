@@ -27,9 +27,8 @@ pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 #[derive(Debug)]
 pub(crate) enum OutgoingReplyLine {
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
-    /// A watch's events, with the fields of [`WatchLine::Events`]. `bytes` is the size of their
-    /// keys and values, which counts towards [`ClientFlowControl::watch_bytes`] until the line is
-    /// written.
+    /// A watch's events, with the fields of [`WatchLine::Events`]. `bytes` is the line's estimated
+    /// size, which counts towards [`ClientFlowControl::watch_bytes`] until the line is written.
     Events {
         id: Option<Id>,
         events: Events,

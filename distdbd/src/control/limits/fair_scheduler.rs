@@ -25,9 +25,9 @@ const TIME_SLICE: u32 = 128;
 /// to its short writes.
 const WINDOW: u32 = 2_048;
 
-/// For fair scheduling, each this many bytes of JSON to parse cost as much as one short request.
+/// For fair scheduling, parsing this many bytes of JSON costs as much as one short request.
 const JSON_BYTES: usize = 1024;
-/// For fair scheduling, each this many bytes to copy or store cost as much as one short request.
+/// For fair scheduling, copying or storing this many bytes costs as much as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
 /// While other users are waiting for answers, each request counts this many times towards its
@@ -47,11 +47,11 @@ pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
 /// proceeds anyway, so that the delay does not use up its timeout.
 const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// A user must pause between request lines above this size while other users are waiting, so that
-/// parsing those lines does not monopolise the event loop.
+/// While other users are waiting, an unprivileged user must pause between request lines above this
+/// size, so that parsing those lines does not monopolise the event loop.
 const PACED_BYTES: usize = 32 * 1024;
-/// After a user's large request is parsed, that user's next one waits this many times as long as
-/// the parsing took. This leaves time for other users.
+/// While other users are waiting, an unprivileged user's large request is delayed by this multiple
+/// of the time that parsing its previous one took.
 const PAUSE_FACTOR: u32 = 3;
 
 /// The shortest pause between parsing a user's large requests. Timers are no finer, so shorter
@@ -87,8 +87,8 @@ impl RequestCost {
 /// tightened only then.
 #[derive(Debug, Default)]
 pub(super) struct FairScheduler {
-    /// Its reference count tracks the requests in flight of all users: each holds a clone in its
-    /// [`InFlightPermit`].
+    /// The reference count of this `Arc` tracks the requests in flight of all users, because each
+    /// request's [`InFlightPermit`] holds a clone.
     in_flight: Arc<()>,
     /// The uid of the latest request, and the last time that a request came from another uid than
     /// the one before. A recent change shows that users are competing.
@@ -102,8 +102,8 @@ pub(crate) struct UserThrottle {
     scheduler: Arc<FairScheduler>,
     uid: u64,
     is_privileged: bool,
-    /// Its reference count tracks this user's requests in flight: each holds a clone in its
-    /// [`InFlightPermit`].
+    /// The reference count of this `Arc` tracks the user's requests in flight, because each
+    /// request's [`InFlightPermit`] holds a clone.
     in_flight: Arc<()>,
     time_slice: Arc<Semaphore>,
     /// The limits on the user's requests in flight: index 0 for reads, and 1 for writes. They are

@@ -48,8 +48,8 @@ pub(crate) struct ClientFlowControl {
     /// wait for other nodes, and index 1 those that this node answers alone.
     long_replies: [AtomicUsize; 2],
     /// The estimated size of this connection's next large answer, used to limit how many are
-    /// requested at once. A larger answer raises the estimate, and each answered request lowers it
-    /// a little.
+    /// requested at once. A larger answer raises the estimate. Each answered request that could
+    /// have had a large answer lowers it by an eighth.
     answer_bytes: AtomicUsize,
     /// The number of watch lines that were not written yet.
     pub(crate) watch_lines: AtomicUsize,
@@ -133,9 +133,9 @@ impl ClientFlowControl {
         self.unread.bytes() > 0
     }
 
-    /// Marks the client as having just read its replies. When memory is short, clients that have
-    /// not read for longest are disconnected first. This is also called when the client's empty
-    /// queue gets a line, since it had nothing to read until then.
+    /// Marks the client as having just read its replies. When memory is short, a user's clients
+    /// that have not read for longest are disconnected first. This is also called when the client's
+    /// empty queue gets a line, since it had nothing to read until then.
     pub(crate) fn note_read(&self) {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.read_at.store(COUNT.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);

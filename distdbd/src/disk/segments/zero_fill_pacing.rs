@@ -11,8 +11,8 @@ pub(super) const PIECE_BYTES: usize = 256 * 1024;
 /// log grows, so that the segment is ready in time.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// The thread that fills the next segment with zeros skips one pause for each this many bytes
-/// written to the log.
+/// Whenever the log has grown by this many bytes, the thread that fills the next segment with zeros
+/// skips one pause.
 ///
 /// Filling begins when the current segment is half full. At this rate, all pauses are skipped by
 /// the time that it is three quarters full.
