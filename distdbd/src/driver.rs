@@ -62,8 +62,8 @@ use crate::process::{SystemdNotifier, watchdog};
 /// many that clients wait long.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
-/// A round of the event loop takes no more inputs once they exceed this size. Even with the input
-/// that exceeds it, they fit into one record of the log.
+/// One iteration of the event loop stops taking inputs once their total size exceeds this limit.
+/// The inputs, including the last one, then still fit into one log record.
 const BATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX);
@@ -76,8 +76,8 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 /// collect more inputs for its commit.
 const YIELDS_MAX: u32 = 3;
 
-/// The most connections whose watches are sent missed changes in one round. It is low, because each
-/// may get a line of the maximum length.
+/// The most client connections whose lagging watches are sent past changes in one iteration of the
+/// event loop. The limit is low, because each connection may get a message of the maximum size.
 const CATCH_UP_CONNECTIONS_MAX: usize = 4;
 
 /// The state of the event loop: the core, and its connections to the disk, clients and peers.
@@ -89,7 +89,8 @@ pub(crate) struct Driver {
     /// When the disk was last checked and found full; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
-    /// Whether this node's removal may be due to `distdbd recover` on another node.
+    /// Whether this node may have been removed because `distdbd recover` has continued the cluster
+    /// without it on another node.
     pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,
@@ -99,18 +100,19 @@ pub(crate) struct Driver {
     /// The instant that is time zero for the core.
     pub(crate) origin: Instant,
     pub(crate) clients: ConnectedClients,
-    /// The emptied vector of the last commit's answers, kept for reuse. Growing a new one for
-    /// thousands of watch lines would take a tenth of their time.
+    /// An empty vector whose allocation is reused for the answers to clients. With thousands of
+    /// watch events, growing a new vector each time would take a tenth of the time spent on them.
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: BackupStreams,
     pub(crate) pending_explains: PendingExplainRequests,
     pub(crate) audit_log: audit_log::AuditLog,
     pub(crate) login_throttle: login_throttle::LoginThrottle,
-    /// The last connection whose watches were sent missed changes. The round-robin continues after
-    /// it.
+    /// The id of the last client connection whose lagging watches were sent past changes.
+    /// Connections are served round-robin, starting after this id.
     pub(crate) fed: u64,
-    /// Whether the loop yields before its next round, so that other tasks can read their sockets.
-    /// Set when a batch was full, or a request took a share of a time slice.
+    /// Whether the event loop yields before its next iteration, so that other tasks can read their
+    /// sockets. Set when an iteration has hit its time or size limit, or has handled a request that
+    /// counts against its user's fair share of the loop's time.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,
@@ -120,7 +122,8 @@ pub(crate) struct Driver {
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// The nodes that have asked to join and await the core's answer, oldest first.
     pub(crate) newcomers: VecDeque<JoinReplySender>,
-    /// The secrets of the invitations whose requests are not answered yet.
+    /// The secret generated for each unanswered request to invite a member or an agent. The reply
+    /// puts the secret into the join token.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     /// Passes `init` requests to the discovery task, which runs if an empty node would join with a
     /// cluster secret.
@@ -128,8 +131,8 @@ pub(crate) struct Driver {
     /// Notified when the backlog of a link has shrunk, so that held writes may proceed.
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<PeerLinkClusterView>,
-    /// Whether `view` still shows peers the node's previous identity, because the current one is
-    /// not durable yet.
+    /// Whether the handshake data in `view` is out of date. A change to this node's identity is
+    /// published there only once it is on the disk.
     pub(crate) is_view_behind: bool,
     pub(crate) registry: watch::Sender<AgentRegistry>,
     pub(crate) faults: FaultInjector,
@@ -156,7 +159,8 @@ impl Driver {
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
         }
-        // The record of this start must be durable before any peer hears of the process.
+        // Wait until the disk has recorded that the node has started again. No peer may hear from
+        // this process before that.
         self.commit_and_wait(effects)?;
         self.report();
         self.storage.disk_mut().wait();
@@ -165,7 +169,7 @@ impl Driver {
         loop {
             watchdog::round();
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
-                // Let the tasks of connections run first.
+                // Yield, so that the tasks that read sockets can run before the next iteration.
                 tokio::task::yield_now().await;
             }
             let wake = self.wait(&mut signals, &mut waiting).await;
@@ -249,8 +253,9 @@ impl Driver {
         }
     }
 
-    /// Handles further waiting inputs, up to the limits of a batch, so that they share one commit.
-    /// `bytes` is the size of the input that this round has already handled.
+    /// Handles more of the waiting peer and client inputs, up to the `BATCH_*` limits, so that they
+    /// share one disk write. `bytes` is the size of the input that this iteration of the event loop
+    /// has already handled.
     async fn drain(&mut self, mut bytes: usize, effects: &mut Effects<Node>) -> io::Result<()> {
         let begun = Instant::now();
         let mut yields = 0;
@@ -371,9 +376,9 @@ impl Driver {
         link: PeerLink,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        // Keep an existing link, because the new one may come from a copy of the peer's key. If the
-        // old link is dead, that is noticed within an election timeout, and the peer keeps
-        // dialling.
+        // If the peer is already connected, drop the new link: it may come from another process
+        // with a copy of the peer's key. If the existing link is dead, it is closed within an
+        // election timeout, and the peer dials again. A fenced node accepts no links.
         if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
             self.node.step(now, Input::Knocked(hello.node), effects);
             return Ok(());
@@ -447,7 +452,8 @@ impl Driver {
             .send_if_modified(|registry| registry.update(&self.node, self.now(), is_leaving));
     }
 
-    /// Publishes the node's current state to the tasks of peer links, to agents, and to systemd.
+    /// Publishes the node's current state to the tasks that connect to peers, to the connected
+    /// agents, and to systemd.
     fn report(&mut self) {
         self.housekeeping.on_reported(Instant::now());
         self.notify_agents();

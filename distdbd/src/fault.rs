@@ -16,7 +16,7 @@ pub(crate) struct FaultInjector {
 #[derive(Debug, Default)]
 struct InjectedFaults {
     rules: Vec<LinkFaultRule>,
-    /// The delay that is added to each sync of the log.
+    /// The injected delay for each fsync of the log, which simulates a slow disk.
     disk: Duration,
     /// How far the wall clock is set ahead; negative if it is set back.
     clock_offset_ms: i64,

@@ -51,8 +51,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The member saves it before sending it, and the new node before using it.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum size of [`WireJoinResponse::others`]. It leaves half of the handshake frame for the
-/// decision itself.
+/// The most bytes for the member list [`WireJoinResponse::others`]. The other half of the frame's
+/// size limit is left for the rest of the response.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
 /// The wire form of an [`Application`] to join. Its hello also carries the optional fields of a
@@ -68,9 +68,11 @@ pub(super) struct WireJoinRequest {
 struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
-    /// In a welcome: further members, in case the sender fails before it has sent the full list.
-    /// The new node needs their keys to trust them. A proof of the token is not enough, because a
-    /// removed member can make one, too.
+    /// If the new node is accepted: other members of the cluster, in case the accepting member
+    /// fails before it has sent the full member list.
+    ///
+    /// The new node trusts a member only if it knows that member's key. Knowing the join token is
+    /// not enough, because a removed member knows it too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
@@ -85,10 +87,12 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
     fitting.cloned().collect()
 }
 
-/// Sends a join request to each address that `seed` resolves to, until this node has joined. The
-/// addresses may lead to this node itself, to empty nodes, or to another cluster.
+/// Sends a join request to each address that `seed` resolves to, until this node has joined. Some
+/// addresses may be useless: they may lead to this node itself, to a node without a cluster, or to
+/// another cluster.
 ///
-/// A node that is already a member tries only one address, and skips those that it is linked to.
+/// If this node is already a member, it tries only one address, and skips those of connected
+/// members.
 pub(super) async fn request_any(
     seed: &str,
     seeds: &JoinSeeds,
@@ -126,8 +130,9 @@ async fn take_reachable(
     }
     let stream = address::race(all.clone()).await?;
     let reached = stream.peer_addr()?;
-    // If the kernel has replaced a wildcard address, `reached` is not in the list. Drop all
-    // addresses then, or the wildcard would be tried for ever.
+    // Put the other addresses back for later attempts. Exception: after connecting to a wildcard
+    // address such as 0.0.0.0, `reached` is not in the list. Put none back then, or the wildcard
+    // would be tried for ever.
     untried.extend(all.iter().filter(|address| **address != reached && all.contains(&reached)));
     let is_itself = TlsChannel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
     if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
@@ -184,8 +189,8 @@ pub(super) async fn request(
         let others = if ours.hello.cluster.is_none() { others } else { Vec::new() };
         let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
         if is_welcome {
-            // Wait until the join is saved, so that the hello to the next address names this
-            // cluster.
+            // Wait until this node has saved its membership, so that its next join request already
+            // carries the cluster's id.
             let mut views = shared.views();
             let has_joined = |view: &PeerLinkClusterView| view.hello.cluster.is_some();
             let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
@@ -195,8 +200,8 @@ pub(super) async fn request(
     Err(HandshakeError::Undecided)
 }
 
-/// Expands a welcome into one welcome from its sender and one from each of `others`. That is how
-/// the core learns of the other members.
+/// Turns an accepted join request into one `Welcome` from the accepting member, and one from each
+/// of `others`. The core learns of a member by receiving its `Welcome`.
 fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     let Reception::Welcome(welcome) = reception else { return vec![reception] };
     let Welcome { cluster, mode, host } = *welcome;
@@ -204,15 +209,18 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     std::iter::once(host).chain(others).map(from).collect()
 }
 
-/// Fails if a recovery of this node's cluster has left the node at `address` behind. That node
-/// would welcome this one, and the two sides would mix their logs. Only a node that the operator
-/// has introduced with `--join ID.KEY@HOST:PORT` is checked.
+/// Fails if the node at `address` is a former member that `distdbd recover` has dropped from this
+/// node's cluster. That node would still accept a join request, and the two would mix their
+/// diverged logs.
+///
+/// Only a node that the operator has named with `--join ID.KEY@HOST:PORT` is checked.
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,
     ours: &PeerLinkClusterView,
 ) -> Result<(), HandshakeError> {
-    // A cluster that is still in its first generation has never been recovered.
+    // Each `distdbd recover` starts a new generation of the cluster. In the first generation no
+    // recovery has dropped any node, so there is nothing to check.
     let generation =
         ours.generation.filter(|generation| generation.has_left_behind(Generation::default()));
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
@@ -237,8 +245,9 @@ async fn check_introduction(
     }
 }
 
-/// Sends one join request, and returns the answer with the further members that it lists. A welcome
-/// or a removal is accepted only from a node that has a known key, or proves the token.
+/// Sends one join request, and returns the answer and the other members that it lists. An answer
+/// that admits or removes this node is believed only if the responder has a known key, or proves
+/// that it knows the join token.
 async fn request_once(
     address: &str,
     seeds: &JoinSeeds,
@@ -246,8 +255,8 @@ async fn request_once(
 ) -> Result<(Reception, Vec<Member>), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
-    // A node that is already a member trusts only known keys, because a removed member can still
-    // prove the token.
+    // If this node is already a member, it requires the responder to have a known key. A proof of
+    // the join token is not enough, because a removed member can still give one.
     let is_known = seeds.trust(channel.peer, ours);
     if ours.hello.cluster.is_some() && !is_known {
         return Err(HandshakeError::Another);
@@ -286,7 +295,8 @@ pub(super) async fn receive(
     ours: &PeerLinkClusterView,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    // Refuse a request that does not name this cluster here, without involving the core.
+    // Refuse the join request at once, without involving the core, unless it names this node's
+    // cluster.
     match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|claim| claim.cluster))) {
         (None, _) => return channel.refuse(HelloError::NoCluster).await,
         (_, None) => return channel.refuse(HelloError::Stranger).await,

@@ -64,8 +64,8 @@ use crate::peers::twin_detection::DuplicateNodeVerdict;
 use crate::peers::unknown_nodes::RecentUnknownDiallers;
 use crate::tls::NodeTlsIdentity;
 
-/// Stands in for the serial number of a peer's current link. It marks inputs from a separate
-/// connection, such as a snapshot transfer.
+/// A placeholder for a link's serial number, which matches whichever link the peer has now. Inputs
+/// from a separate connection, such as a snapshot transfer, use it.
 const ANY_LINK: u64 = 0;
 
 /// The capacity of the channel from links to the driver. While it is full, links are not read.
@@ -95,18 +95,20 @@ pub(crate) enum PeerInput {
     Excluded,
     /// A peer's connection has ended.
     Down { from: NodeId, serial: u64 },
-    /// A node asks to join the cluster.
+    /// A node asks to join the cluster. The driver sends its decision through `answer`.
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
-    /// A member's answers to this node's request to join. They are saved in one commit.
+    /// A member's answer to this node's join request. An acceptance comes with one `Welcome` for
+    /// each member that it lists, and all of them are saved together.
     Receptions(Vec<Reception>),
-    /// A step of a node with a cluster secret, such as creating a cluster, or offering the secret
-    /// to its cluster.
+    /// The discovery task of a node with `--secret-file` asks the core for an action, such as
+    /// creating a cluster, or proposing the secret to the cluster.
     Forming(Step),
     /// The member that was dialled at `address` says that this node was removed.
     Removed { address: String, may_be_recovery: bool },
     /// A member requests this node's data for a bug report or for `top`.
     Inspected(Purpose, oneshot::Sender<Report>),
-    /// A member's survey asks what this node knows about the cluster.
+    /// Another member asks what this node knows about the cluster, for `explain` or `distdbd
+    /// recover`.
     Queried(oneshot::Sender<Report>),
     /// The survey of the other members for an `explain` request has ended.
     Surveyed(Box<SurveyedExplainRequest>),
@@ -117,19 +119,20 @@ pub(crate) enum PeerInput {
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at the address of this member.
     PortClosed(NodeId),
-    /// The address that this node should advertise.
+    /// Address detection has chosen this address for the node to advertise to its peers.
     OwnAddress(String),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
-    /// The result of checking whether a node can be reached at its address.
+    /// This node has dialled the joining node `node`, to check that its advertised address is
+    /// reachable.
     Verified { node: NodeId, outcome: Result<(), String> },
     /// A snapshot transfer to this member has sent this many bytes so far.
     SnapshotBytes(NodeId, u64),
     /// Sending a snapshot has ended. `index` is the last log index that it covers; `None` if the
     /// transfer failed.
     SnapshotSent { to: NodeId, index: Option<u64> },
-    /// A peer's snapshot has arrived, and is on the disk. `clock` is the peer's Lamport clock at
-    /// the start of the transfer.
+    /// A snapshot from a peer was received completely, and is on the disk. `clock` is the peer's
+    /// Lamport clock at the start of the transfer.
     SnapshotReceived { snapshot: Box<Snapshot>, clock: u64, length: FileLength },
 }
 
@@ -140,7 +143,8 @@ pub(crate) struct LamportStampedMessages {
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
     pub(crate) pulse: Option<Pulse>,
-    /// Held by a large batch, to limit how many large batches wait for the driver.
+    /// For a large batch, a permit of the semaphore that limits how many large batches are queued
+    /// for the driver.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -174,8 +178,8 @@ impl PeerInput {
     }
 }
 
-/// The part of the node's state that the tasks of links need. The driver publishes it whenever it
-/// changes. Each attempt to connect clones it, so the maps are behind an `Arc`.
+/// A copy of the node's state for the tasks that connect to peers. The driver publishes a new copy
+/// after each change. Each connection attempt clones it, so the maps are behind an `Arc`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PeerLinkClusterView {
     /// The hello with which this node introduces itself to peers.
@@ -190,7 +194,8 @@ pub(crate) struct PeerLinkClusterView {
     limits: StorageLimits,
     pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
-    /// Whether this node is still joining its cluster.
+    /// Whether this node is in its first run and not ready yet, and so counts as still joining its
+    /// cluster.
     pub(crate) is_new: bool,
 }
 
@@ -201,8 +206,8 @@ pub(crate) struct PeerLinkMemberView {
     pub(crate) address: String,
     /// The address that the member advertised when its link began; `None` if it is not connected.
     pub(crate) linked_at: Option<String>,
-    /// The id of the process at the other end of the link; `None` without a link, or before version
-    /// 0.4.0.
+    /// The random id of the member's process. `None` if the member is not connected, or is older
+    /// than 0.4.0.
     process: Option<DaemonIncarnationId>,
     pub(crate) votes: bool,
 }
@@ -243,7 +248,8 @@ impl PeerLinkClusterView {
         }
     }
 
-    /// A copy of this view whose hello has another purpose.
+    /// Returns a copy of this view whose handshake message announces `purpose` as the reason for
+    /// connecting.
     pub(crate) fn with_purpose(&self, purpose: Purpose) -> Self {
         let hello = Hello { purpose, ..self.hello.clone() };
         Self { hello, ..self.clone() }
@@ -274,8 +280,8 @@ impl PeerLinkClusterView {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
-    /// Whether the sender of the hello `theirs` is unknown, but would be accepted if it were a
-    /// member.
+    /// Whether this node does not know the sender of the handshake message `theirs`, and has no
+    /// other reason to refuse it.
     pub(crate) fn is_unheard_of(&self, theirs: &Hello) -> bool {
         !self.relations.contains_key(&theirs.node)
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
@@ -286,8 +292,9 @@ impl PeerLinkClusterView {
         let Greeting { hello: theirs, process, .. } = greeting;
         let relation = self.relations.get(&theirs.node).copied();
         self.hello.check(theirs, relation.unwrap_or(Relation::Stranger))?;
-        // A connected member may greet with a new address only from the process that has the link.
-        // Any other process is a copy.
+        // If a connected member announces a different address, the handshake must come from the
+        // process that is already connected. Any other process is a clone of the member, and is
+        // refused.
         let is_other = self.members.get(&theirs.node).is_some_and(|member| {
             member.linked_at.as_ref().is_some_and(|address| *address != theirs.address)
                 && (process.is_none() || member.process != *process)
@@ -343,14 +350,15 @@ pub(crate) struct SharedPeerState {
     pub(crate) addresses: AddressFindings,
     pub(crate) formation: ClusterFormationState,
     pub(crate) strangers: RecentUnknownDiallers,
-    /// The unknown nodes that dial this one, and were members before a recovery.
+    /// Former members that `distdbd recover` has dropped from the cluster, and that still dial this
+    /// node.
     pub(crate) left_behind: RecentUnknownDiallers,
-    /// The twins of other members (second processes with the same identity) that were refused, and
-    /// still run.
+    /// Processes that this node has refused because they duplicate another running member's
+    /// identity, and that still dial it.
     pub(crate) twins: RecentUnknownDiallers,
     pub(crate) files: SnapshotDir,
-    /// Cancelled if this node has a twin (a second process with its identity). The node then makes
-    /// no links.
+    /// Cancelled once a member has proven that a second process runs with this node's identity.
+    /// This node then stops connecting to peers.
     pub(crate) excluded: CancellationToken,
     /// Locked while this node asks a member to let it join.
     pub(crate) joining: Arc<tokio::sync::Mutex<()>>,
@@ -406,7 +414,8 @@ impl SharedPeerState {
         (shared, inputs_receiver, dial_receiver)
     }
 
-    /// The last published view, with the current Lamport clock.
+    /// Returns the node's state as the driver last published it, updated with the current Lamport
+    /// clock.
     pub(crate) fn view(&self) -> PeerLinkClusterView {
         let mut view = self.view.borrow().clone();
         view.hello.clock = self.clock.load(Ordering::Relaxed);
@@ -451,7 +460,8 @@ impl PeerLinks {
         &self.shared
     }
 
-    /// Builds the view of `node` and its links that the driver publishes to the tasks of links.
+    /// Builds the copy of the state of `node` that the driver publishes to the tasks that connect
+    /// to peers.
     pub(crate) fn view_of(&self, node: &Node, key: &NodeTlsIdentity) -> PeerLinkClusterView {
         PeerLinkClusterView::with_links(node, key, &self.links)
     }
@@ -539,7 +549,8 @@ impl PeerLinks {
         peer: NodeId,
         caller: Option<DaemonIncarnationId>,
     ) -> DuplicateNodeVerdict {
-        // A caller without a process id is older than 0.4.0, and would not understand the refusal.
+        // A dialling process without an id is older than 0.4.0. Never report it as a duplicate,
+        // because it would not understand that refusal.
         self.links
             .get_mut(&peer)
             .zip(caller)

@@ -39,7 +39,8 @@ pub(crate) struct OpenedDataDir {
     pub(crate) keyring: Keyring,
 }
 
-/// The warning for a restore or a recovery that can't derive its new revision from the clock.
+/// After a restore or a recovery, the revision jumps to a value derived from the wall clock. This
+/// is the warning if the clock is unusable for that.
 const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so revisions and \
     fencing tokens may be lower than after an earlier restore or recovery, or higher than after \
     the next one; check the clock, and reset any resource that checks tokens";
@@ -50,8 +51,11 @@ fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// Sleeps, and then returns the Unix time in microseconds from which to derive a new revision. The
-/// sleep lasts [`RESTORE_PAUSE`], plus a short time if that leaves a gap above revision `reached`.
+/// Sleeps, and then returns the Unix time in microseconds, from which a restore or a recovery
+/// derives its new revision.
+///
+/// The sleep lasts [`RESTORE_PAUSE`]. It is extended by a short time if that puts the new revision
+/// far enough above `reached`, the highest revision so far.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {
@@ -128,8 +132,9 @@ pub(crate) fn read(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    // Clear the mark of a duplicated node after `--moved`, or if the directory was emptied and so
-    // belongs to a new member.
+    // A marker file keeps a node out of the cluster once it was found to duplicate another process.
+    // Remove the marker if the operator has passed `--moved`, or if the directory was emptied and
+    // so belongs to a new member.
     if (args.moved || found.identity.is_none()) && twin_mark::exists(path) {
         twin_mark::clear(path)?;
         tracing::warn!("this node is no longer marked as a twin; its twin must never run again");

@@ -26,34 +26,39 @@ use crate::disk::segments::preallocation::{
     self, PreallocatedSegment, SegmentGrowOutcome, SegmentPreallocation,
 };
 
-/// A data directory whose changes are made in the background.
+/// The data directory as the event loop uses it. Changes are queued for the log writer thread, so
+/// that the loop need not wait for the disk.
 pub(crate) struct BackgroundWriteDisk {
     path: PathBuf,
     sync: bool,
     jobs: Sender<LogWriterJob>,
     /// The changes that were not submitted to the log writer yet.
     changes: Vec<QueuedDiskOperation>,
-    /// The next segment, while a thread is still filling it with zeros.
+    /// The next segment file of the log, while a background thread preallocates it by writing
+    /// zeros.
     filling: Option<SegmentPreallocation>,
-    /// The next segment, from its reservation until the first write to it.
+    /// The next segment file of the log, once its disk space is reserved and until the first write
+    /// to it.
     spare: Option<PreallocatedSegment>,
-    /// Whether `changes` already has a sync for the new size of `spare`.
+    /// Whether `changes` already contains the fsync that makes the current size of the `spare`
+    /// segment file durable.
     is_growth_sync_queued: bool,
-    /// Whether the last reservation of a segment has failed.
+    /// Whether the last attempt to reserve disk space for a log segment has failed.
     has_reservation_failed: bool,
     listing: DataDirListing,
     listed_at: Instant,
-    /// Receives the listing that was requested from the log writer; `None` if none is pending.
+    /// Receives the listing of the data directory from the log writer thread; `None` if no listing
+    /// is pending.
     pending_listing: Option<Receiver<DataDirListing>>,
 }
 
-/// The state of the data directory, as the log writer has found it.
+/// The files and the free space of the data directory, as the log writer thread has read them.
 #[derive(Debug)]
 struct DataDirListing {
     /// The name of each file, and the disk space that it uses.
     files: Vec<(String, u64)>,
     free_bytes: u64,
-    /// A file that the node needs, but that was deleted, truncated or replaced.
+    /// The name of a file that the node needs, if that file was deleted, truncated or replaced.
     missing: Option<String>,
 }
 
@@ -115,13 +120,16 @@ impl BackgroundWriteDisk {
         self.changes.push(Box::new(change));
     }
 
-    /// Passes the queued changes to the log writer, which reports when `group` is durable. `delay`
-    /// is that of an injected disk fault, and applies only if there is a group.
+    /// Passes the queued changes to the log writer thread. If `group` identifies a batch of log
+    /// records, the thread reports when that batch is durable.
+    ///
+    /// `delay` simulates a slow disk for fault injection. It is ignored without a `group`.
     pub(crate) fn submit(&mut self, group: Option<Group>, delay: Duration) {
         if group.is_some() || !self.changes.is_empty() {
             self.is_growth_sync_queued = false;
             let delay = group.map_or(Duration::ZERO, |_| delay);
-            // Sending fails only if the log writer has ended, which it has reported.
+            // Sending fails only if the log writer thread has exited. The thread reports that
+            // failure itself.
             let _ = self.jobs.send(LogWriterJob {
                 changes: std::mem::take(&mut self.changes),
                 group,
@@ -141,15 +149,16 @@ impl BackgroundWriteDisk {
         let _ = ended.recv();
     }
 
-    /// Adopts the requested directory listing, if it has arrived. Returns the name of a needed file
-    /// that was lost, if any.
+    /// Replaces the cached listing of the data directory, if the log writer thread has sent a new
+    /// one. If the new listing lacks a file that the node needs, returns that file's name instead.
     pub(crate) fn take_listing(&mut self) -> Option<String> {
         let listing = match self.pending_listing.as_ref()?.try_recv() {
             Err(mpsc::TryRecvError::Empty) => return None,
             listing => listing,
         };
         self.pending_listing = None;
-        // Ignore a failed listing: if the disk is broken, the next write reports that.
+        // Ignore a failure to list the directory. If the disk is broken, the next write will fail
+        // too, and report the error.
         let mut listing = listing.ok()?;
         let missing = listing.missing.take();
         if missing.is_none() {
@@ -158,13 +167,14 @@ impl BackgroundWriteDisk {
         missing
     }
 
-    /// Whether no listing is pending, and the last one was requested at least `age` ago.
+    /// Whether it is time to list the data directory again: the last listing was requested at least
+    /// `age` ago, and is no longer pending.
     pub(crate) fn is_listing_older(&self, age: Duration) -> bool {
         self.pending_listing.is_none() && self.listed_at.elapsed() >= age
     }
 
-    /// Requests a directory listing from the log writer, after the changes queued so far. The
-    /// listing checks that the `needed` files are intact.
+    /// Asks the log writer thread to list the data directory once it has applied the changes queued
+    /// so far. The thread also checks that the `needed` files are intact.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
         let (result_sender, pending_listing) = mpsc::channel();
         self.pending_listing = Some(pending_listing);
@@ -176,8 +186,8 @@ impl BackgroundWriteDisk {
         });
     }
 
-    /// Records the length of a new snapshot file with the log writer, so that a truncation is
-    /// detected.
+    /// Tells the log writer thread how long a new snapshot file is, so that the thread can later
+    /// detect if the file was truncated.
     pub(crate) fn on_snapshot(&mut self, file: String, length: FileLength) {
         self.queue(move |disk| {
             disk.lengths.insert(file, length);
@@ -192,7 +202,9 @@ impl BackgroundWriteDisk {
         length: usize,
         bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) {
-        // Drop the spare segment's handle, which would keep its space in use after it is removed.
+        // If this is the first write to the preallocated segment, close the handle that
+        // preallocated it. An open handle would keep the disk space in use after the file is
+        // deleted.
         let spare = self.spare.take_if(|spare| spare.name == file);
         self.changes.extend(spare.and_then(PreallocatedSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
@@ -204,21 +216,23 @@ impl BackgroundWriteDisk {
 
     /// Makes `file` the next segment of the log, and reserves at least `bytes` for it.
     fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
-        // After a failed reservation, the disk may still be full, so wait for the real outcome.
+        // Normally, a slow allocation is assumed to succeed after a short wait. If the last one has
+        // failed, the disk may still be full, so wait for the result without a limit.
         let timeout =
             if self.has_reservation_failed { Duration::MAX } else { preallocation::WAIT_MAX };
         if let Some(filling) = self.filling.take_if(|filling| filling.name == file) {
             self.add_spare(filling.take(timeout)?);
         }
         let Some(spare) = self.spare.as_mut().filter(|spare| spare.name == file) else {
-            // The segment is needed at once, so there is no time to fill it with zeros.
+            // No segment was preallocated, and one is needed now. Reserve its space without filling
+            // it with zeros, which would take too long.
             let filling =
                 SegmentPreallocation::begin(self.path.clone(), file, bytes, 0, self.sync)?;
             self.add_spare(filling.take(timeout)?);
             return Ok(());
         };
-        // A failed attempt extends the file for a moment. Record its length again, or a listing
-        // from that moment would make the file look truncated.
+        // A failed attempt to grow the file makes it longer for a moment. The check for truncated
+        // files may have seen that length, so reset the expected length after a failure.
         match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
             SegmentGrowOutcome::Unchanged => return Ok(()),
             SegmentGrowOutcome::Done => {}
@@ -228,7 +242,8 @@ impl BackgroundWriteDisk {
             }
         }
         self.record_spare();
-        // The new size must be durable before a frame relies on it.
+        // Sync the segment file, unless a sync is already queued. Its new size must be durable
+        // before log data is written into the added space.
         if std::mem::replace(&mut self.is_growth_sync_queued, true) {
             Ok(())
         } else {
@@ -243,8 +258,8 @@ impl BackgroundWriteDisk {
         self.record_spare();
     }
 
-    /// Records the length of the next segment with the log writer, so that a truncation is
-    /// detected.
+    /// Tells the log writer thread how long the preallocated next log segment is, so that the
+    /// thread can later detect if the file was truncated.
     fn record_spare(&mut self) {
         let Some(spare) = &self.spare else { return };
         let file = spare.name.clone();
@@ -332,9 +347,11 @@ impl Disk for BackgroundWriteDisk {
         Ok(())
     }
 
-    /// Leaves it to the log writer to find and remove old snapshots, because the last directory
-    /// listing may lack a new one. If the new snapshot was lost, the old ones are kept, and the
-    /// loss is reported.
+    /// Queues the removal of old snapshots. The log writer thread looks for them itself, because
+    /// the cached directory listing may be out of date.
+    ///
+    /// If the new snapshot that replaces them was lost, the thread keeps the old ones, and reports
+    /// the loss.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
         self.queue(move |disk| {
             let mut new =

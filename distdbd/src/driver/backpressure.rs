@@ -19,41 +19,48 @@ use crate::control::ClientInput;
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::backlog::MessageLane;
 
-/// Writes are held while a link has more bytes of their kind queued, since delaying writers is
-/// better than making the peer lose writes. A peer that accepts nothing is disconnected after an
-/// election timeout.
+/// Backpressure limit: new broadcast writes, or writes to forward to the leader, wait while a peer
+/// link has more than this many bytes of that kind queued. Delaying clients is better than making
+/// the peer lose writes.
+///
+/// A peer that reads nothing is disconnected after an election timeout.
 const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Large forwarded writes are held while more bytes than this are queued for the leader. The limit
-/// is low, because reads and lease renewals can't overtake these writes on the link.
+/// Backpressure limit: a large write waits to be forwarded while more than this many forwarded
+/// bytes are queued for the leader. The limit is low, because reads and lease renewals have to wait
+/// behind the queued writes.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
-/// A forwarded write that takes more memory than this counts as large.
+/// A write to be forwarded to the leader counts as large if it takes more memory than this. Large
+/// writes have the lower backpressure limit [`QUEUED_LONG_BYTES_MAX`].
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
-/// How long a request without a timeout is held: as long as it would wait in the core.
+/// How long backpressure may delay a request that has no timeout of its own. The core applies the
+/// same default timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The link queue that must shrink before a held input can proceed.
+/// What a client input that is delayed by backpressure waits for: usually, for one kind of queued
+/// writes on the peer links to shrink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackpressureGate {
-    /// None: the input waits only for earlier inputs of its connection.
+    /// The input waits for no peer link, only for earlier inputs from the same client connection.
     Open,
     Broadcast,
     Forward,
     ForwardLong,
 }
 
-/// The client inputs that are held back, by connection. The memory budget limits their number and
-/// size.
+/// The client inputs that are delayed because a peer link is slow, by client connection. The memory
+/// budget for requests limits their number and size.
 ///
-/// Invariant: each connection in `inputs` is in `connections_by_gate` exactly once, under the gate
-/// of its first input.
+/// Invariant: each connection in `inputs` is in `connections_by_gate` exactly once, under the
+/// [`BackpressureGate`] that its first input waits for.
 #[derive(Default)]
 pub(crate) struct HeldClientInputs {
     inputs: BTreeMap<u64, VecDeque<(BackpressureGate, ClientInput)>>,
     connections_by_gate: BTreeMap<BackpressureGate, VecDeque<u64>>,
-    /// When each held request times out. Watches and waits are listed only if they have a timeout.
+    /// When each request that is delayed by backpressure times out. A `watch` or `wait` request is
+    /// listed only if it has a timeout.
     deadlines: BTreeSet<(Instant, RequestId)>,
 }
 
@@ -215,8 +222,8 @@ impl Driver {
             BackpressureGate::Broadcast => {
                 self.peers.most_bytes_in(MessageLane::Broadcast) <= QUEUED_BYTES_MAX
             }
-            // While a large write is held, short ones get its lower limit, so that they can't
-            // starve it.
+            // While a large write is waiting, apply its lower queue limit to small writes too.
+            // Otherwise they could keep the queue above that limit, and starve the large write.
             BackpressureGate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
             BackpressureGate::Forward | BackpressureGate::ForwardLong => {
                 forwarded() <= QUEUED_LONG_BYTES_MAX

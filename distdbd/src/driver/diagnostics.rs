@@ -19,8 +19,10 @@ const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// `explain` reports a link whose round trip takes this long. Links between continents take less.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 
-/// `explain` reports a link that is busy for this long without a break. Round trips don't show that
-/// if a router on the path has a short queue. One value of 1 MB takes less at 5 Mbit/s.
+/// `explain` reports a link as saturated if it is busy for this long without a break. Sending a
+/// single 1 MB value at 5 Mbit/s stays below this limit.
+///
+/// Round-trip times alone would miss saturation if a router on the path has a short queue.
 const SATURATED: Duration = Duration::from_secs(3);
 
 /// This node's measurements of another member's disk and link.
@@ -72,8 +74,8 @@ impl Driver {
         self.node.ready(self.now(), &self.host_facts())
     }
 
-    /// The core's health check, which additionally fails if a member has a twin, a second cluster
-    /// runs, or an advertised address can't be reached.
+    /// Answers a `health` request. Besides the core's own checks, it fails if two processes run as
+    /// the same member, if a second cluster runs, or if an advertised address can't be reached.
     pub(super) fn health(&self) -> Health {
         let health = self.node.health_with(self.now(), &self.host_facts());
         let second_clusters = self.peers.shared().formation.proven_foreign.current();

@@ -26,21 +26,23 @@ use crate::{directories, disk};
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If a commit's replies are followed by at least this many answers that begin with a watch line,
-/// the replies are sent first. Writers can then continue while the node serves its watchers.
+/// If a batch of answers has replies followed by at least this many watch notifications, the
+/// replies are flushed first. Writing clients can then continue while the node serves the watchers.
 const FANOUT_LINES_MIN: usize = 128;
 
-/// The largest vector of answers, in bytes, that is kept for reuse by the next commit.
+/// The vector of answers to clients is reused from one iteration of the event loop to the next,
+/// unless its capacity exceeds this many bytes.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most work that the core does in one step, counted in visited keys: about 5 ms. Longer work
-/// runs as a job on another thread.
+/// The most keys that one job of the core may visit on the event loop's thread, which takes about 5
+/// ms. A larger job runs on another thread.
 const STEP_COST_MAX: u64 = 100_000;
 
 impl Driver {
-    /// Ends a round: sends the messages and answers that need not wait for the disk, and passes the
-    /// new records to the log writer unless a sync is running. Returns whether the caller must
-    /// publish the node's state with [`Self::report`].
+    /// Ends an iteration of the event loop. Sends the messages and answers that need not wait for
+    /// the disk. Unless an fsync is running, passes the new log records to the log writer thread.
+    ///
+    /// Returns whether the caller must publish the node's state with [`Self::report`].
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
         let now = self.now();
@@ -54,12 +56,13 @@ impl Driver {
             self.jobs.spawn_blocking(|| job.run());
         }
         let has_changed = self.send_to_peers(&mut outbox)?;
-        // A full disk also counts as work, so that it is checked often and writes resume promptly.
+        // A busy node checks its free disk space more often. Count a node with a full disk as busy,
+        // so that writes resume soon after space is freed.
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.housekeeping.on_work(Instant::now());
         }
-        // Start the write now, so that the disk works while clients are answered. If the core has
-        // tasks, the write waits for them, because they may add changes to it.
+        // Start the disk write now, so that it overlaps with answering clients. But if the core has
+        // requested tasks, start those first: they may queue more changes for the same write.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
         if begins_early {
             self.begin_writing(group);
@@ -141,11 +144,13 @@ impl Driver {
     fn send_to_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
         let events = take(&mut outbox.events);
         let messages = take(&mut outbox.messages);
-        // The trace must have the events before their effects can be seen elsewhere.
+        // Write the events to the trace before sending the messages, so that no peer sees the
+        // effect of an event that the trace lacks.
         let has_changed =
             watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
-        // Publish while an invitation is pending: its token may be used at once, so the peer port
-        // must know of it.
+        // Also publish the node's state while a request for an invitation is pending. A new node
+        // may use the join token at once, so the task that accepts peers must already know the
+        // invitation.
         let has_changed = has_changed || !self.secrets.is_empty();
         self.peers.send(&self.node, self.now(), messages);
         for peer in outbox.disconnects.drain(..) {
@@ -192,8 +197,8 @@ impl Driver {
         }
     }
 
-    /// Completes a reply that needs data or threads which only the daemon has. `None` if the reply
-    /// comes later, or its client has left.
+    /// Builds the reply to an invitation or backup request, which the core can't do alone. Returns
+    /// `None` if the reply comes later, or the client has disconnected.
     fn reply(&mut self, delegated: Delegated) -> Option<(RequestId, Answer)> {
         let Delegated { request, header, facts, .. } = delegated;
         let outcome = match facts {
@@ -210,8 +215,9 @@ impl Driver {
     fn begin_backup(&mut self, request: RequestId, params: Backup) -> Result<(), Failure> {
         let source = self.node.backup_source(self.now())?;
         self.backups.begin(request, params, source)?;
-        // Call the core directly. An input would arrive a round later, when the history that the
-        // backup needs may be compacted.
+        // Tell the core at once to keep the history that the backup needs. A queued input would
+        // arrive in the next iteration of the event loop, when that history may already be
+        // compacted.
         self.node.keep_changes_after(self.backups.oldest_revision());
         Ok(())
     }
@@ -241,8 +247,8 @@ impl Driver {
             }
             Task::Release(kind, mark) => {
                 self.storage.release(kind, mark)?;
-                // The removed files may have freed enough space, so check a full disk again at
-                // once.
+                // Removing the files may have freed enough space. If the disk was full, backdate
+                // the last check, so that the next check is due at once.
                 let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
             }

@@ -15,14 +15,14 @@ impl Driver {
         self.peers.limits_of(self.node.raft().and_then(Raft::leader)?)
     }
 
-    /// The warning for the log and for `explain`, if the leader's history may grow too large for
-    /// this node.
+    /// Returns a warning, for the log and for `explain`, if the leader keeps far more history than
+    /// this node's `--history-size`. A follower must store as much history as its leader.
     pub(super) fn history_warning(&self) -> Option<String> {
         warning(self.node.storage_limits().history_bytes, history_bytes_max(self.leader_limits()?))
     }
 
-    /// Logs the history warning, if any, whenever the leader's history size differs from the last
-    /// one seen.
+    /// Logs a warning if the leader keeps far more history than this node is configured for. The
+    /// check is repeated only when the leader's history size changes.
     pub(super) fn log_history_warning(&mut self) {
         let Some(limits) = self.leader_limits() else { return };
         let leader_bytes = history_bytes_max(limits);

@@ -5,28 +5,33 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How old the listing of the data directory may get while the node is busy.
+/// How often a busy node lists its data directory, to notice lost files and a full disk.
 const LISTING_AGE: Duration = Duration::from_millis(50);
 
-/// How old the node's published state, and its reading of the wall clock, may get while it is busy.
+/// How often a busy node reads the wall clock, and publishes its state to peer tasks, agents and
+/// systemd.
 const BUSY_AGE: Duration = Duration::from_millis(100);
 
-/// How old the directory listing and the published state may get while the node is idle.
+/// How often an idle node lists its data directory, and publishes its state to peer tasks, agents
+/// and systemd.
 const IDLE_AGE: Duration = Duration::from_secs(1);
 
-/// The longest sleep of the event loop. Deleted files and a full disk must be noticed even with a
-/// long heartbeat interval.
+/// The longest sleep of the event loop. It wakes up this often to check for deleted files and a
+/// full disk, even if the heartbeat interval is longer.
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct HousekeepingSchedule {
-    /// When the node last wrote to its disk, or received a request.
+    /// When the node last wrote to its disk, or received a request. Periodic checks run more often
+    /// shortly after this time.
     busy: Instant,
     reported: Instant,
     wall_read: Instant,
-    /// Whether a stall was logged, and the node has not caught up since.
+    /// Whether the node has logged that it is stalled in catching up with the Raft log, and has not
+    /// caught up since.
     pub(super) is_stall_logged: bool,
-    /// The leader's history size that was last compared with this node's, for a warning in the log.
+    /// The leader's history size when it was last compared with this node's `--history-size`. It
+    /// keeps the warning about a large difference from being logged repeatedly.
     pub(super) compared_history_bytes: Option<u64>,
 }
 

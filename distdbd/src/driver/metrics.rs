@@ -235,7 +235,8 @@ impl Driver {
             now_us: micros(self.origin.elapsed()),
             reads: meter.reads,
             writes: meter.writes,
-            // This field is required, so a disk of unknown size is reported as entirely free.
+            // The reply must contain a free ratio, so report a disk of unknown size as entirely
+            // free.
             disk_free: disk::free_ratio(self.storage.disk().path()).unwrap_or(1.0),
             prefixes: meter.busiest(Instant::now(), ROWS_MAX),
             locks,

@@ -30,7 +30,8 @@ use crate::driver::Driver;
 const ADVICE: &str = "if no other node has the data, run distdbctl backup --read stale FILE before \
                       you stop this one; then restore it, or join again";
 
-/// Whether the node has fenced itself, and why: it has lost its files, or has a twin.
+/// Whether the node has fenced itself, that is, stopped acting as a member. It does so if its data
+/// files are lost, or if a second process runs with its identity.
 #[derive(Debug, Default)]
 pub(crate) struct SelfFencing {
     cause: Option<FencingCause>,
@@ -38,7 +39,8 @@ pub(crate) struct SelfFencing {
 
 #[derive(Debug)]
 enum FencingCause {
-    /// A file was lost. The text names it for the operator.
+    /// A file in the data directory was deleted or replaced. The string names the file for the
+    /// operator.
     Files(String),
     Twin,
 }
@@ -56,25 +58,29 @@ impl SelfFencing {
         matches!(self.cause, Some(FencingCause::Twin))
     }
 
-    /// Why the node is fenced, with advice for the operator; `None` if it is not fenced.
+    /// Why the node has fenced itself (stopped acting as a member), with advice for the operator.
+    /// `None` if it is not fenced.
     pub(super) fn reason(&self) -> Option<String> {
         self.cause.as_ref().map(|cause| format!("{}; {}", cause.what(), cause.advice()))
     }
 
-    /// The status line for systemd; `None` if the node is not fenced.
+    /// The status line for systemd if the node has fenced itself (stopped acting as a member);
+    /// otherwise `None`.
     pub(super) fn summary(&self) -> Option<String> {
         self.cause.as_ref().map(|cause| format!("{}; run distdbctl explain", cause.state()))
     }
 
-    /// The warning for `distdbctl top` if the node is fenced. `own` is this node's name.
+    /// The warning for `distdbctl top` if the node has fenced itself (stopped acting as a member).
+    /// `own` is this node's name.
     pub(super) fn finding(&self, own: &NodeName) -> Option<Fact> {
         let is = format!("on {own}, {}", self.cause.as_ref()?.what());
         let what = if self.has_lost_files() { "lost files" } else { "twin" };
         Some(Fact { what: what.to_owned(), is, ok: false })
     }
 
-    /// Fails with an unknown outcome if the node is fenced and `outcome` would confirm a write,
-    /// because the write's record may never have reached the disk.
+    /// Keeps a fenced node from confirming a write. Such a node no longer stores anything, so the
+    /// write may not be on the disk. If `outcome` says that the write was applied, returns an error
+    /// with an unknown outcome.
     pub(super) fn check_write(&self, outcome: &Result<Reply, Failure>) -> Result<(), Failure> {
         let Some(cause) = &self.cause else { return Ok(()) };
         if outcome.as_ref().is_err_and(|failure| failure.applied != Some(Applied::Yes)) {
@@ -83,8 +89,9 @@ impl SelfFencing {
         Err(Failure { applied: Some(Applied::Unknown), ..cause.refusal() })
     }
 
-    /// Adds the fencing to a reply that describes this node, since the core does not know of it.
-    /// `own` is this node's name.
+    /// If this node has fenced itself (stopped acting as a member), corrects a reply such as
+    /// `status` to show that. The core builds the reply, and does not know about fencing. `own` is
+    /// this node's name.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others do not describe this node")]
     pub(super) fn amend(&self, own: &NodeName, mut reply: Reply) -> Reply {
         let Some(cause) = &self.cause else { return reply };
@@ -145,8 +152,9 @@ impl FencingCause {
         }
     }
 
-    /// The error for requests to a fenced node. Its code is `removed`, after which clients try
-    /// another node or give up. With `not_ready`, they would wait for this one.
+    /// The error for requests to a node that has fenced itself (stopped acting as a member). The
+    /// code `removed` makes clients try another node or give up, whereas `not_ready` would make
+    /// them wait for this node.
     fn refusal(&self) -> Failure {
         Failure::new(ErrorCode::Removed, self.what()).with_hint(self.advice())
     }
@@ -182,8 +190,8 @@ impl Driver {
         Some(Ok(self.fencing.amend(&node.header().node, reply)))
     }
 
-    /// Fences the node if the log writer's latest directory listing shows that a needed file is
-    /// lost.
+    /// Makes the node stop acting as a member if the latest listing of the data directory shows
+    /// that a needed file is lost.
     pub(super) fn check_for_lost_files(&mut self, effects: &mut Effects<Node>) {
         if let Some(file) = self.storage.disk_mut().take_listing() {
             self.on_file_lost(&file, effects);
@@ -233,7 +241,8 @@ impl Driver {
     }
 }
 
-/// Whether a request needs neither the disk nor a peer, and waits for no change.
+/// Whether a fenced node can still answer `request`: it needs neither the disk nor a peer, and does
+/// not wait for a change.
 fn is_served_from_memory(node: &Node, request: &Request, cause: &FencingCause) -> bool {
     if request.is_long() || request.is_write() {
         return false;
@@ -246,8 +255,8 @@ fn is_served_from_memory(node: &Node, request: &Request, cause: &FencingCause) -
                 && node.mode_of_write(request) == Mode::Raft;
             let is_alone =
                 node.raft().is_none_or(|raft| raft.configuration().majority() == 1 && raft.leads());
-            // Even the only voter may be out of date if it has a twin, because the twin keeps
-            // writing.
+            // The only voter can serve linearizable reads from memory, unless a second process runs
+            // with its identity. That process may have accepted newer writes.
             !is_linearizable || is_alone && !matches!(cause, FencingCause::Twin)
         }
     }

@@ -32,42 +32,48 @@ use crate::driver::Driver;
 const DRAINED_BY: Duration = Duration::from_millis(2_000);
 const RETIRED_BY: Duration = Duration::from_millis(3_600);
 
-/// The shutdown deadline of a removed node. It leaves time to answer a client that has requested
-/// the removal on this node.
+/// The time limit for the shutdown of a node that was removed from its cluster. If a client of this
+/// node has requested the removal, this leaves time to answer it.
 const LEFT_BY: Duration = Duration::from_millis(500);
 
-/// How long after the signal the node waits for its last sync. Answers that need a later one are
-/// not sent.
+/// How long after the shutdown signal the node waits for its last fsync. Answers that still wait
+/// for the disk at that time are not sent.
 const SYNCED_BY: Duration = Duration::from_millis(4_000);
 
-/// Clients that have not read their last lines this long after the signal lose them.
+/// How long after the shutdown signal the node disconnects the clients that have not read their
+/// remaining answers.
 const ENDED_BY: Duration = Duration::from_millis(4_300);
 
-/// How long a former leader stays to return forwarded writes that are still on their way to it.
-/// This is longer than a round trip between continents.
+/// How long a stopping node keeps running after it has handed over its leadership. In that time it
+/// returns the writes that followers still forward to it. This is longer than a round trip between
+/// continents.
 const PASS_BACK_TIME: Duration = Duration::from_millis(300);
 
-/// At the end of the shutdown, how long to wait for another request that a client has already sent.
+/// At the end of the shutdown, the node refuses the requests that clients have already sent. This
+/// is how long it waits for the next one to arrive.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The state of a shutdown in progress.
 #[derive(Debug)]
 pub(crate) struct GracefulShutdown {
     begun: Instant,
-    /// The deadline of the current step.
+    /// The deadline of the current phase of the shutdown.
     until: Instant,
     step: ShutdownPhase,
-    /// The voters at the time of the signal.
+    /// The Raft voters when the shutdown began. If they change during the shutdown, the node logs
+    /// the new ones.
     voters: Vec<NodeName>,
 }
 
 #[derive(Debug)]
 enum ShutdownPhase {
-    /// Waiting for these connections to close, after they were notified of the stop.
+    /// The node has told the clients on these connections that it is stopping, and waits for them
+    /// to disconnect.
     Draining(BTreeSet<u64>),
     /// This node was the leader, and is transferring its leadership, or knows no successor yet.
     HandingOver,
-    /// This former leader stays until the given time, to return writes that were forwarded to it.
+    /// The node has handed over its leadership. Until the given time, it returns the writes that
+    /// followers still forward to it.
     PassingBack(Instant),
     Retiring,
 }
@@ -118,8 +124,9 @@ impl Driver {
         }
     }
 
-    /// While draining, notifies the clients that wait for the stop. Begins to retire once they have
-    /// disconnected, or the time is up.
+    /// Runs the first phase of the shutdown: notifies the clients that have asked to be told of a
+    /// stop, such as gateways. Begins the next phase once they have disconnected, or the deadline
+    /// has passed.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
         let now = self.now();
         let Some(GracefulShutdown { begun, until, step, .. }) = &mut self.shutdown else { return };
@@ -159,9 +166,11 @@ impl Driver {
         }
     }
 
-    /// Handles the claim of the member at `address` that this node was removed. The claim is not
-    /// saved: a member on which `distdbd recover` has run claims the same, and this node may have
-    /// the better data.
+    /// Handles a refusal by the member at `address`, which says that this node was removed from the
+    /// cluster.
+    ///
+    /// The removal is not saved to disk. It may come from `distdbd recover` having run on that
+    /// member, and this node may have newer data than that member.
     pub(super) fn on_refused_as_removed(
         &mut self,
         address: &str,
@@ -184,8 +193,9 @@ impl Driver {
         let path = self.storage.disk().path().display();
         let own = self.node.own_causal_writes_lost_by_removal();
         let of_others = self.node.causal_writes_lost_by_removal().saturating_sub(own);
-        // If this node's own log still lists it as a member, the removal may be due to a recovery,
-        // which never reaches that log.
+        // An ordinary removal is recorded in the Raft log, but a removal by `distdbd recover` on
+        // another node never reaches this node's log. So if the log still lists this node as a
+        // member, a recovery may be the cause.
         let is_unrecorded = self.node.raft().is_some_and(Raft::is_member);
         if own > 0 && is_unrecorded {
             tracing::warn!(
@@ -271,14 +281,14 @@ impl Driver {
         self.node.raft().is_some_and(|raft| raft.must_delay_stop(self.now()))
     }
 
-    /// Finishes the shutdown: answers the remaining clients, and sends all queued messages and
-    /// replies.
+    /// Runs the last phase of the shutdown, after the event loop has ended. Answers the remaining
+    /// clients, and sends everything that is still queued for peers and clients.
     pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         self.warn_of_moved_votes();
         self.warn_of_unsent_writes();
-        // If the process was paused past its deadline, postpone the remaining deadlines, so that
-        // there is still time to answer clients.
+        // The remaining deadlines are counted from `begun`. If the process was paused for too long,
+        // move `begun` forward, so that there is still time to answer clients.
         let begun =
             Instant::now().checked_sub(RETIRED_BY).map_or(begun, |earliest| earliest.max(begun));
         let mut effects = Effects::default();

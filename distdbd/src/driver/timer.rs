@@ -14,7 +14,8 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, Sleep};
 
-/// A deadline that is at least this far away uses the kernel's timer instead of tokio's.
+/// A deadline that is at least this far away uses a kernel timer, which wakes an idle node less
+/// often than tokio's timer does.
 const DISTANT: Duration = Duration::from_millis(30);
 
 pub(super) struct EventLoopTimer {
@@ -31,9 +32,11 @@ impl EventLoopTimer {
         Self { near, is_near_set: false, distant: KernelTimer::new().ok() }
     }
 
-    /// Makes the timer fire at `deadline` or earlier. A timer that is set to an earlier time is
-    /// left alone, to save a system call. Only if the node `is_quiet` is the timer postponed, to
-    /// save a wake-up.
+    /// Makes the timer fire at `deadline` or earlier.
+    ///
+    /// A timer that is already set to an earlier time is normally left alone, which saves a system
+    /// call. If `is_quiet` says that the node is idle, the timer may be postponed instead, which
+    /// saves a wake-up.
     pub(super) fn set(&mut self, now: Instant, deadline: Instant, is_quiet: bool) {
         self.is_near_set &= !self.near.is_elapsed();
         let due = self.distant.as_ref().and_then(|timer| timer.due).filter(|due| now < *due);
@@ -83,8 +86,8 @@ impl KernelTimer {
         Ok(())
     }
 
-    /// Waits until the timer expires. The descriptor need not be read: setting the timer resets it,
-    /// and each expiry is a new readiness event.
+    /// Waits until the kernel timer expires. There is no need to read its file descriptor: setting
+    /// the timer resets the descriptor, and each expiry makes it readable anew.
     async fn expired(&self) {
         if self.readiness.readable().await.is_ok() {
             let _ = self.readiness.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));

@@ -25,12 +25,14 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 /// polling takes most of a core, and does not raise the rate of writes.
 const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 
-/// The node counts as busy, and polls, after this many waits in a row below [`SHORT_WAIT`]. A
-/// heartbeat causes fewer, so an idle node does not poll.
+/// After this many consecutive waits for input that are shorter than [`SHORT_WAIT`], the event loop
+/// polls for input before it sleeps. A heartbeat causes fewer short waits, so an idle node does not
+/// poll.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// After a wait this long, the node counts as quiet, and postpones its timer to save wake-ups.
+/// If the event loop has waited this long for input, the node counts as idle. It then postpones a
+/// timer that would fire too early, to save a wake-up.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// Why the event loop woke up.
@@ -39,12 +41,14 @@ pub(super) enum EventLoopWakeReason {
     Client(ClientInput),
     Written(SnapshotWriteResult),
     Synced(DiskSyncOutcome),
-    /// A background job of the core has ended. The next commit picks up its result.
+    /// A long computation that the core had moved to another thread has ended. The core picks up
+    /// the result at the end of this iteration.
     JobEnded(Result<(), tokio::task::JoinError>),
     Deadline,
     /// The backlog of a link has shrunk, so held writes may proceed.
     Drained,
-    /// Work is left from the last round: unsent answers, watches that can catch up, or held inputs.
+    /// The previous iteration has left work to do: unsent answers, lagging watches that can catch
+    /// up, or inputs that backpressure had delayed.
     Writable,
     Signal(&'static str),
 }
@@ -69,11 +73,13 @@ impl EventLoopWakeReason {
 /// The state that the event loop keeps from one wait to the next.
 pub(super) struct EventLoopWaitState {
     loop_timer: EventLoopTimer,
-    /// How long the last wait took.
+    /// How long the event loop last waited for input.
     waited: Duration,
-    /// The number of consecutive waits below [`SHORT_WAIT`], up to [`SHORT_WAITS`].
+    /// How many times in a row the event loop has waited less than [`SHORT_WAIT`] for input. At the
+    /// maximum, [`SHORT_WAITS`], the loop polls before it sleeps.
     short_waits: u32,
-    /// The longest wait that the watchdog and housekeeping allow.
+    /// The longest time that the event loop may sleep. It must wake up for systemd's watchdog, and
+    /// for its periodic checks.
     wait_max: Duration,
     /// Whether the loop polls before it sleeps. On a single core it does not, because that would
     /// only delay the threads that it waits for.
@@ -127,7 +133,8 @@ impl Driver {
         wake
     }
 
-    /// Waits for the next input, signal or deadline. With `has_work`, it only yields once.
+    /// Waits for the next input, signal or deadline. If `has_work` says that the event loop has
+    /// work left, this only yields once to other tasks instead of waiting.
     async fn select(
         &mut self,
         signals: &mut ShutdownSignals,
@@ -137,7 +144,8 @@ impl Driver {
         tokio::select! {
             biased;
             name = signals.next() => EventLoopWakeReason::Signal(name),
-            // Check syncs before inputs, because under load there is always an input.
+            // Poll for finished disk syncs before inputs. Under load an input is always ready, and
+            // would starve this branch.
             synced = self.synced.recv() => {
                 EventLoopWakeReason::Synced(synced.unwrap_or_else(DiskSyncOutcome::ended))
             }
@@ -147,7 +155,8 @@ impl Driver {
             Some(input) = self.client_inputs.recv() => EventLoopWakeReason::Client(input),
             () = loop_timer.fired() => EventLoopWakeReason::Deadline,
             () = self.drained.notified(), if !self.held.is_empty() => EventLoopWakeReason::Drained,
-            // Let the tasks of all connections run before the remaining work continues.
+            // If work is left, don't sleep. Only yield, so that the connections' tasks can run
+            // first.
             () = tokio::task::yield_now(), if has_work => EventLoopWakeReason::Writable,
         }
     }

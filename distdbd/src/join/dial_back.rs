@@ -25,8 +25,8 @@ use crate::join::{address_check, proof};
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// How long to wait for the peer's answer. This allows for its connection and handshake, plus the
-/// timeout of one unresponsive name server.
+/// How long to wait for a peer to report whether it could dial this node back. This covers the
+/// peer's connection attempt and handshake, plus the timeout of one unresponsive name server.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
@@ -49,15 +49,16 @@ pub(crate) struct DialBackPeer {
 pub(crate) struct DialBackAnswer {
     pub(crate) peer: DialBackPeer,
     pub(crate) key: PublicKey,
-    /// The local address of the connection that carried the request.
+    /// This node's local address on the connection over which it asked the peer to dial back.
     pub(crate) source: SocketAddr,
-    /// Whether the peer reached this node. `None` if the peer did not try: its version is too old,
-    /// or it refused a request from a node without a cluster.
+    /// Whether the peer could connect back to this node. `None` if the peer did not try: either its
+    /// version is too old, or this node has no cluster yet and the peer refused its request.
     pub(crate) is_reached: Option<bool>,
 }
 
-/// Asks `peer` to dial this node at `address`, and returns `None` if there is no usable answer.
-/// Also records whether a member was reachable at its own address.
+/// Tests whether this node is reachable at `address`, by asking `peer` to dial it there. Returns
+/// `None` if there is no usable answer. If `peer` is a member, also records whether this node could
+/// reach `peer`.
 pub(crate) async fn ask(
     peer: DialBackPeer,
     address: String,
@@ -87,8 +88,8 @@ pub(crate) async fn ask(
     let is_reached = match channel.hear_within(ANSWER_TIME_MAX, read).await {
         Ok(Some(is_reached)) => Some(is_reached),
         Ok(None) => {
-            // An older version has answered with its hello, and sends a report next. Read the
-            // report, or that peer would log an error.
+            // A peer older than 0.5.0 does not dial back, but sends its hello and then a status
+            // report. Read and discard the report, or the peer would log an error.
             let _ = channel.hear_up_to(LINE_BYTES_MAX, |_| Ok(())).await;
             None
         }
@@ -129,8 +130,8 @@ pub(crate) async fn answer(
         return Ok(());
     }
     if let Err(error) = check(&request, &channel, shared) {
-        // Don't log this refusal. The sender also connects for a link or to join, and those
-        // refusals are logged.
+        // Return `Ok`, so that this refusal is not logged. The same node also tries to connect as a
+        // member or to join, and the refusal of that attempt is logged.
         return channel.refuse(error).await.or(Ok(()));
     }
     let Ok(_permit) = shared.probes.try_acquire() else { return Ok(()) };

@@ -29,15 +29,16 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 /// The pause between rounds of discovery while no node is trying to create the cluster.
 const WAIT_PAUSE: Duration = Duration::from_millis(400);
 
-/// Each queried address adds this much to [`WAIT_PAUSE`]. That limits the total load, because every
-/// node queries every seed.
+/// The pause between rounds of discovery is [`WAIT_PAUSE`] plus this much per queried address.
+/// Every node queries every seed, so a fixed pause would cause too much load with many nodes.
 const PAUSE_PER_ADDRESS: Duration = Duration::from_millis(20);
 
 /// How long an `init` request is retried before it fails. The seeds may have only just been
 /// started.
 const INIT_RETRY_TIME: Duration = Duration::from_millis(1_500);
 
-/// The longest pause before this node again proposes its secret to the cluster.
+/// The longest pause between attempts to make the cluster adopt the secret in this node's
+/// `--secret-file`.
 const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A client's `init` request that waits for its outcome.
@@ -48,8 +49,9 @@ pub(crate) struct PendingClusterInit {
     pub(crate) answer: oneshot::Sender<Result<Initialized, BootstrapWaitReason>>,
 }
 
-/// Starts the discovery task if the node has a secret. Returns the queue for `init` requests, or
-/// `None` if the node does not use a secret to join.
+/// If the node has `--secret-file`, starts the task that finds or creates its cluster. Returns the
+/// queue that passes `init` requests to that task, or `None` if the node does not join with the
+/// secret.
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
@@ -104,8 +106,8 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // Check again: the other data directory may belong to a node that was only slower to
-            // start.
+            // If a nearby data directory seemed to be this node's own under a former host name,
+            // check it again. It may belong to another node that had not started yet.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;
@@ -125,15 +127,17 @@ impl ClusterDiscovery {
                     continue;
                 }
             };
-            // Discard the round if an `init` client has disconnected: it no longer wants a cluster.
+            // Act on the answers only if all clients that requested `init` are still connected.
+            // Otherwise this could create a cluster that nobody wants any more.
             if self.requests.iter().all(|request| !request.answer.is_closed()) {
                 pause = self.act_on_round(&round).await;
             }
         }
     }
 
-    /// Finds, records and describes data that this node may have stored under a former host name.
-    /// Only the default data directory depends on the host name, so others are not checked.
+    /// Looks for a data directory that this node may have used under a former host name. Stores and
+    /// returns a warning if there is one. Only the default data directory depends on the host name,
+    /// so nothing is checked with `--data-dir`.
     async fn look_for_other_data(&self) -> Option<String> {
         let directory = self.data_dir.clone();
         let own = self.shared.view().hello;
@@ -210,8 +214,9 @@ impl ClusterDiscovery {
         let _ = self.shared.inputs.send(waiting(&reason)).await;
     }
 
-    /// Answers the current round's `init` requests with `cluster`. If `changed`, only the first
-    /// client that is still waiting is told that it has created the cluster.
+    /// Answers the pending `init` requests with the id `cluster`. `changed` says that the cluster
+    /// was just created. Only the first client that is still waiting is told that it created the
+    /// cluster.
     fn answer_requests(&mut self, cluster: ClusterId, mut changed: bool) {
         for request in self.requests.drain(..) {
             changed &= request.answer.send(Ok(Initialized::from_fields(cluster, changed))).is_err();
@@ -284,8 +289,9 @@ async fn answer_queued_requests(
     }
 }
 
-/// Proposes this node's secret to the cluster until the cluster has a secret, or has withdrawn this
-/// one. Retries are needed while the cluster has no leader, or a cluster version below 3.
+/// Asks the cluster to adopt the secret in this node's `--secret-file`, until the cluster has a
+/// secret or has withdrawn this one. Retries are needed, because the request has no effect without
+/// a leader, or below cluster version 3.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());

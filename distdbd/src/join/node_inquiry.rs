@@ -75,8 +75,8 @@ pub(crate) async fn cluster_at(
     key: &NodeTlsIdentity,
     secret: ClusterSecret,
 ) -> Option<ClusterId> {
-    // Present this node as neither a candidate nor an initial member, so that the query does not
-    // affect how an empty node forms its cluster.
+    // Describe this node with a blank state: it neither wants to create a cluster, nor is an
+    // initial member. The query then can't influence a node that is still forming its cluster.
     let round = ClusterFormation::default().begin(&hello, BootstrapIntent::Unattended);
     exchange(address, hello, key, round.card().clone(), secret).await.ok()?.card.cluster()
 }

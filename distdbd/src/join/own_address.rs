@@ -39,8 +39,9 @@ pub(crate) fn detection(args: &DaemonArgs) -> Option<AddressDetection> {
     }
 }
 
-/// Returns `args` with the defaults of `--listen` and `--advertise` filled in, if the node has
-/// `--secret-file`. An advertised port 0 stands for the port that is bound later.
+/// If the node has `--secret-file`, returns `args` with the defaults of `--listen` and
+/// `--advertise` filled in; otherwise unchanged. Port 0 in the advertised address is a placeholder
+/// for the port that is bound later.
 pub(crate) fn complete(
     args: &DaemonArgs,
     seeds: &[String],

@@ -21,8 +21,9 @@ pub(crate) fn of_newcomer(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock 
     mask(secret, &verifier(secret), binding)
 }
 
-/// Checks a joining node's proof `theirs` against the verifier `known`. If the proof is valid,
-/// returns the member's proof to send back.
+/// Checks `theirs`, a joining node's proof that it knows an invitation's secret. `known` is the
+/// stored hash of that secret. If the proof is valid, returns the proof with which the member
+/// authenticates itself in return.
 pub(crate) fn of_member(
     known: &Verifier,
     theirs: &HmacBlock,
@@ -32,7 +33,8 @@ pub(crate) fn of_member(
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
-/// Computes a member's proof from the secret itself, rather than from its verifier.
+/// Computes the proof with which a member authenticates itself to a joining node. Unlike
+/// [`of_member`], this takes the secret itself instead of its hash.
 pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }

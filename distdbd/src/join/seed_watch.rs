@@ -10,8 +10,8 @@ use crate::peers::foreign_cluster::{is_foreign, is_known, proven_finding};
 use crate::peers::handshake::TlsChannel;
 use crate::peers::{SharedPeerState, address};
 
-/// The pause between rounds of checks is this time multiplied by the number of addresses. So a
-/// member's average rate of checks does not depend on the number of seeds.
+/// A member periodically checks its seeds for a second cluster. Between two passes, it pauses this
+/// long per address, so that its rate of connections does not grow with the number of seeds.
 const SEED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Periodically checks whether a seed belongs to another cluster, skipping the seeds that are
@@ -45,8 +45,9 @@ pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared:
     }
 }
 
-/// Records, for `kept_for`, that the seed at `address` claims to belong to another cluster. If the
-/// seed also proves this node's secret, records that as a proven second cluster.
+/// Records a warning that the seed at `address` claims to belong to another cluster. The warning
+/// expires after `kept_for`. If the seed also proves that it knows this node's cluster secret, the
+/// warning makes `health` fail.
 async fn record_foreign_seed(
     address: &str,
     secret: ClusterSecret,

@@ -38,8 +38,9 @@ impl JoinSeeds {
         self.secret.as_ref().map(|secret| proof::verifier(&secret.0))
     }
 
-    /// Whether `key` belongs to a known member, or to one that the operator has introduced. An
-    /// introduction is ignored once this node has its own record of that id.
+    /// Whether `key` belongs to a known member, or to a node that the operator has named with
+    /// `--join ID.KEY@HOST:PORT`. That flag is ignored for an id that this node already knows as a
+    /// current or former member.
     pub(super) fn trust(
         &self,
         key: PublicKey,

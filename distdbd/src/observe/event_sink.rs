@@ -33,8 +33,8 @@ struct NodeNameCache {
 }
 
 impl NodeNameCache {
-    /// The most cached names: far more than a cluster has members. An evicted node is logged by its
-    /// id.
+    /// The most node names that are cached for log messages: far more than a cluster has members.
+    /// Once a name is evicted, log messages show the node's id instead.
     const MAX: usize = 4_096;
 
     fn learn(&mut self, event: &Event) {
@@ -71,8 +71,9 @@ impl DiagnosticEventSink {
         self.trace.as_ref().map_or(0, |trace| trace.clock)
     }
 
-    /// Records the events of one commit. Returns whether any is a change of state that the driver
-    /// may have to publish, such as a new link, role or member.
+    /// Passes the core's `events` to the log, the flight recorder and the trace file. Returns
+    /// whether any of them changes state that the driver may have to publish, such as a link, a
+    /// role or a member.
     ///
     /// # Errors
     ///

@@ -14,8 +14,8 @@ use common::ops::trace::Trace;
 use common::sizes::CONTENTS_BYTES_MAX;
 use common::time::micros;
 
-/// The most state changes, and the most routine events, that are kept. Including their keys, they
-/// take a few MiB at most.
+/// The capacity of each of the flight recorder's two queues: one for state changes, and one for
+/// routine events. Even with the keys that the events name, they take a few MiB at most.
 const EVENTS_MAX: usize = 4_096;
 
 /// The most events in one reply, which has to fit into a single line.

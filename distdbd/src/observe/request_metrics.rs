@@ -32,7 +32,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) syncs: Histogram,
     /// The durations of the last two syncs.
     last_syncs: [Duration; 2],
-    /// Whether a sync has ended in the current round of the event loop.
+    /// Whether an fsync has ended in the current iteration of the event loop. If so, requests that
+    /// are answered now count as having waited for the disk.
     pub(crate) has_synced: bool,
     /// The total time that the event loop has waited for input.
     pub(crate) idle: Duration,
@@ -41,7 +42,7 @@ pub(crate) struct RequestMetrics {
     leader: Option<NodeId>,
     recent: VecDeque<(Instant, Selection)>,
     pub(crate) slow: u64,
-    /// When a slow request was last logged, and the value of `slow` at that time.
+    /// When a slow request was last logged, and how many slow requests there had been by then.
     logged: Option<(Instant, u64)>,
 }
 
@@ -52,7 +53,8 @@ pub(crate) struct RequestStopwatch {
     kind: Kind,
     read_at: Instant,
     queued: Duration,
-    /// The value of [`RequestMetrics::idle`] when the driver received the request.
+    /// The event loop's total waiting time ([`RequestMetrics::idle`]) when this request arrived.
+    /// Its growth since then is the time that the request has spent waiting.
     idle: Duration,
 }
 

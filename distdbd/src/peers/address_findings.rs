@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// packets.
 const REPORTED_FAILURES: u32 = 2;
 
-/// A failure to reach a member is forgotten unless it recurs within this time, since the member has
-/// then stopped.
+/// A failure to reach a member at its address is forgotten unless it recurs within this time. A
+/// running member causes new attempts, so without them it has probably stopped.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -29,12 +29,14 @@ struct Findings {
     members: BTreeMap<NodeId, FailedAddress>,
 }
 
-/// An address that this node would advertise if all members reached it.
+/// An address of this machine that ranks above the advertised one, but is not advertised because
+/// not all members are known to reach it.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
-    /// The better address, followed by the seeds, which are probably in the same network.
+    /// The preferred address that this node can't advertise yet, followed by the seeds, which are
+    /// probably in the same network. Join tokens list these as alternatives.
     pub(crate) addresses: Vec<String>,
-    /// A sentence that says why the node does not advertise the better address.
+    /// Why the node does not advertise its preferred address, as a sentence for the operator.
     pub(crate) obstacle: String,
 }
 
@@ -42,15 +44,16 @@ pub(crate) struct BetterAddress {
 #[derive(Debug)]
 struct FailedAddress {
     address: String,
-    /// The epoch of the hello that announced the address. It may be later than the epoch in this
-    /// node's record of the member.
+    /// The member's epoch (its count of starts and address changes) when it announced `address`.
+    /// This node's member list may still have an older epoch.
     epoch: u64,
     failures: u32,
     failed_at: Instant,
 }
 
 impl AddressFindings {
-    /// A sentence that says what is wrong with this node's advertised address, if anything.
+    /// Describes the problem with this node's advertised address, for `health` and `explain`.
+    /// `None` if no problem is known.
     pub(crate) fn own(&self) -> Option<String> {
         self.lock().own.clone()
     }

@@ -7,7 +7,8 @@ use crate::peers::handshake::HandshakeError;
 /// An input to the dialler, the task that connects to members and seeds.
 #[derive(Debug)]
 pub(crate) enum DialEvent {
-    /// A peer is connected, with this incarnation.
+    /// A link to a peer is up. The incarnation tells the peer's current run from those before a
+    /// restart.
     Linked(NodeId, Incarnation),
     /// A peer is no longer connected.
     Unlinked(NodeId),

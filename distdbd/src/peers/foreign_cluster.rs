@@ -20,14 +20,16 @@ use tokio::time::Instant;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, SharedPeerState};
 
-/// The most warnings that are kept. One is enough to alert the operator; a few show the extent.
+/// The most warnings about a second cluster that are kept. One is enough to alert the operator; a
+/// few show how many nodes are affected.
 const FINDINGS_MAX: usize = 4;
 
-/// A warning expires unless it recurs within this time. Members dial more often than that.
+/// A warning about a second cluster expires unless it recurs within this time. Members dial more
+/// often than that, so the warning lasts as long as its cause.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
-/// How long the warning about a caller from a second cluster is kept: enough for a caller with five
-/// seeds to dial again.
+/// How long to keep the warning that a member of a second cluster has dialled this node. If that
+/// member has at most five seeds, it dials again within this time, which renews the warning.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The warnings about second clusters for `explain`, each with the time at which it expires.
@@ -64,8 +66,8 @@ impl ForeignClusterWarnings {
 pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
 impl UnrecognizedSeedMember {
-    /// The address of the unknown member; `None` if there is none, or this node has learned its key
-    /// since.
+    /// The address of a seed that belongs to this cluster, but whose key this node does not know.
+    /// `None` if no such seed was found, or its key has become known.
     pub(crate) fn address(&self, ours: &PeerLinkClusterView) -> Option<String> {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
@@ -79,17 +81,19 @@ pub(crate) fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
     key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
 }
 
-/// Asks whether the receiver is in another cluster than the sender. An empty node answers null.
+/// A query whether the receiver belongs to a different cluster than the sender. The answer is a
+/// JSON boolean, or null if the receiver has no cluster yet.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SameClusterQuery {
     cluster_hash: Vec<u8>,
-    /// The hash of the member name that the sender expects at this address. A node with another
-    /// name answers false.
+    /// If the sender expects a certain member at this address, the hash of that member's name. A
+    /// receiver with another name answers `false`, whatever its cluster.
     name_hash: Option<Vec<u8>>,
 }
 
-/// Asks whether the other end of `channel` is in another cluster, and has `name` if that is given.
-/// `None` if it has no cluster, or does not answer.
+/// Asks the node at the other end of `channel` whether it belongs to a different cluster. If `name`
+/// is given, the result is true only if that node also has this name. `None` if that node has no
+/// cluster, or does not answer.
 pub(crate) async fn is_foreign(
     mut channel: TlsChannel,
     ours: &PeerLinkClusterView,

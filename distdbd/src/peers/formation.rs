@@ -14,18 +14,21 @@ use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMemb
 /// The state of cluster formation that the peer port, the discovery task and the driver share.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterFormationState {
-    /// The verifier for the cluster secret in `--secret-file`.
+    /// The hash of the cluster secret in `--secret-file`. It is used to check that other nodes know
+    /// the secret.
     pub(crate) secret: Option<Verifier>,
     /// `--bootstrap` or `--restore`, if the node runs with one.
     pub(crate) creating_flag: Option<&'static str>,
-    /// Whether `--data-dir` is omitted. If so, another node's data beside the default directory
-    /// keeps this node from creating a cluster.
+    /// Whether the node uses the default data directory, whose name depends on the host name. If
+    /// so, it does not create a cluster while a neighbouring directory holds a node's data, which
+    /// may be its own under a former host name.
     pub(crate) has_default_directory: bool,
-    /// A warning about another node's data, found at startup beside an empty, explicit
-    /// `--data-dir`.
+    /// A warning from startup: the directory given with `--data-dir` was empty, but a neighbouring
+    /// directory holds another node's data.
     pub(crate) other_data: Option<String>,
     pub(crate) foreign: ForeignClusterWarnings,
-    /// The warnings about second clusters that have proved that they have this cluster's secret.
+    /// Warnings about other clusters whose nodes have proven that they know this cluster's secret.
+    /// These warnings make `health` fail.
     pub(crate) proven_foreign: ForeignClusterWarnings,
     pub(crate) unknown: UnrecognizedSeedMember,
     forming: Arc<Mutex<ClusterFormation>>,

@@ -88,11 +88,12 @@ pub(crate) enum HandshakeError {
 struct HandshakeRefusal {
     #[serde(flatten)]
     refused: Refused,
-    /// The address of a process that is proven to run as the same member as the dialler.
+    /// Set if the dialling node is refused because another process already runs with its identity:
+    /// the address of that other process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
-    /// Whether a removed dialler was certainly removed in the ordinary way, and not by a recovery.
-    /// Versions before 0.7.0 never set this.
+    /// True if the dialling node is refused because of an ordinary removal, and certainly not
+    /// because `distdbd recover` has dropped it. Versions before 0.7.0 never set this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rules_out_recovery: bool,
 }
@@ -200,8 +201,9 @@ impl TlsChannel {
         let mut bytes = Vec::new();
         frame::encode_json(kind, what, &mut bytes);
         let sealed = self.tls.seal(&bytes);
-        // The time limit applies to each piece, so a slow link fails only if it stalls. Only
-        // members are sent frames that need several pieces.
+        // Write the frame in chunks, each with its own timeout, so that a slow link fails only if
+        // it stalls. A frame of several chunks gets the longer timeout; only members are sent such
+        // frames.
         let time_max =
             if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
         for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {
@@ -228,7 +230,8 @@ impl TlsChannel {
         .await
     }
 
-    /// Refuses a member that was removed in the ordinary way, and not by a recovery.
+    /// Refuses a former member, and tells it that it was removed by an ordinary membership change,
+    /// not dropped by `distdbd recover`.
     pub(crate) async fn refuse_removed(mut self) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Removed.to_string(), is_removed: true };
         let refusal = HandshakeRefusal { refused, twin: None, rules_out_recovery: true };
@@ -263,8 +266,8 @@ impl TlsChannel {
         within(time_limit, self.hear_frame(time_limit, HELLO_BYTES_MAX, decode)).await
     }
 
-    /// Receives and decodes one frame, which must begin within `time_limit`. A `Refused` frame is
-    /// returned as an error.
+    /// Receives and decodes one frame, whose first bytes must arrive within `time_limit`. If the
+    /// other side sends a `Refused` frame instead, returns its reason as an error.
     async fn hear_frame<T>(
         &mut self,
         time_limit: Duration,

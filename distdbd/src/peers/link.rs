@@ -41,16 +41,16 @@ use crate::tls::TlsSession;
 /// overtake a write that has filled the socket.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
-/// A batch of received messages above this size counts as large: it needs a permit, and the reader
-/// yields after it.
+/// A batch of received messages above this size counts as large. Only a few large batches may be
+/// queued for the driver, and the reading task yields after passing one on.
 const LONG_BYTES: usize = 256 * 1024;
 
 /// The most bytes that one read takes from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The first protocol version that lets a connected member change its address. Earlier versions
-/// refuse its hello, even for a snapshot, so a link to one of them is closed when this node's
-/// address changes.
+/// The first protocol version that lets a connected member change its address. A peer with an
+/// earlier version would refuse all further connections from the new address, even snapshot
+/// transfers. So when this node's address changes, it closes its links to such peers.
 const ADDRESS_CHANGE_VERSION: u32 = 4;
 
 /// The driver's end of a connection to a peer. Dropping it closes the connection.
@@ -79,11 +79,13 @@ pub(crate) struct PeerLink {
 pub(super) struct EncodedPeerMessage<'a> {
     pub(super) message: &'a Message,
     pub(super) frame: &'a [u8],
-    /// The frame with this node's Lamport clock, which is sent before the message.
+    /// The encoded frame that carries this node's Lamport clock. It is sent ahead of the message.
     pub(super) stamp: &'a [u8],
-    /// Whether a leader sends the message to a member whose log it is not probing.
+    /// Whether this node is the Raft leader, and is streaming entries to the recipient, rather than
+    /// still probing for the point where their logs match.
     pub(super) is_streamed: bool,
-    /// The message's copy for backlogs. It is made when the first link has to queue the message.
+    /// A copy of the encoded message for links that can't send it at once. The first such link
+    /// creates the copy, and the others share it.
     pub(super) queued_frame: Option<QueuedFrame>,
 }
 
@@ -240,7 +242,8 @@ struct LinkReader {
     name: NodeName,
     faults: FaultInjector,
     long_frames: Arc<Semaphore>,
-    /// Tracks for how long every read has ended in the middle of a message.
+    /// Tracks for how long the peer has been sending without a break: every read from the socket
+    /// has ended in the middle of a message.
     busy: Arc<LinkBusyTime>,
 }
 
@@ -260,7 +263,8 @@ impl LinkReader {
                     return;
                 }
             };
-            // Short messages between the fragments of a large one say nothing about its progress.
+            // Short messages may arrive between the fragments of a large message. They don't count
+            // as a complete delivery, because the large message is still pending.
             let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.apply_faults(stamped.messages).await;

@@ -21,7 +21,8 @@ use crate::fault::FaultInjector;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, address, member_of};
 
-/// The most connections that are accepted while listening: each member dials once or twice.
+/// The most connections that `distdbd recover` accepts while it listens for running members. Each
+/// member dials once or twice in that time.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 
 /// An `explain` request whose survey of the other members has completed or timed out.
@@ -45,24 +46,25 @@ pub(crate) struct MemberSurveyor {
 /// How far this node trusts a node that has dialled it and claims to be a member.
 #[derive(Debug)]
 pub(crate) enum InboundPeerTrust {
-    /// A node whose key is known.
+    /// A node that has authenticated itself with a key that this node knows.
     Trusted(Member),
     Stranger(Member),
-    /// An unknown node that was a member before a recovery.
+    /// A former member that `distdbd recover` has dropped from the cluster, and that this node no
+    /// longer knows.
     LeftBehind(Member),
 }
 
 impl MemberSurveyor {
-    /// Queries all members in parallel, including those that their answers name, and returns the
-    /// result.
+    /// Asks all members in `survey`, in parallel, what they know about the cluster. Also asks any
+    /// further members that the answers name. Returns `survey` with the answers added.
     pub(crate) async fn complete(&self, survey: Survey) -> Survey {
         let progress = watch::Sender::new(survey);
         self.fill(&progress).await;
         progress.borrow().clone()
     }
 
-    /// Queries the members, and adds each answer to `survey` as it arrives, so that others can read
-    /// partial results.
+    /// Asks the members what they know about the cluster. Adds each answer to `survey` as it
+    /// arrives, so that subscribers can read partial results.
     pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
         let mut queries = JoinSet::new();
         let mut unasked = Vec::new();
@@ -89,8 +91,8 @@ impl MemberSurveyor {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
-        // Resolve outside `step_timeout`, so that a slow name server can't make a running member
-        // look stopped.
+        // Don't apply `step_timeout` to the DNS look-up. With a slow name server, a running member
+        // would otherwise be reported as stopped.
         let address = address::seen_from(&self.ours.hello.address, &member.address);
         let addresses = address::look_up(&address).await.ok()?;
         let stream = timeout(self.step_timeout, address::race(addresses)).await.ok()?.ok()?;
@@ -117,8 +119,8 @@ impl MemberSurveyor {
         })
     }
 
-    /// Returns the nodes that dial this one within `step_timeout`. Their greetings are not
-    /// answered.
+    /// Accepts connections for `step_timeout`, and returns the nodes that have dialled this one. It
+    /// reads their handshake messages only to identify them, and does not reply.
     pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<InboundPeerTrust> {
         let until = Instant::now() + self.step_timeout;
         let mut greetings = JoinSet::new();
@@ -162,7 +164,8 @@ pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     matches!(timeout(within, closed).await, Ok(Some(_)))
 }
 
-/// Requests what a member knows about the cluster. `None` if its report does not contain that.
+/// Asks the member at the other end of `channel` what it knows about the cluster. `None` if its
+/// reply lacks that information.
 pub(crate) async fn fetch(
     mut channel: TlsChannel,
     ours: &PeerLinkClusterView,

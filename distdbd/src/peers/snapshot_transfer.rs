@@ -34,7 +34,8 @@ use crate::peers::link::receive_progress::RECEIVING_INTERVAL;
 use crate::peers::{ANY_LINK, PeerInput, PeerLinkClusterView, SharedPeerState};
 use crate::tls::TlsSession;
 
-/// A transfer without progress for this long has failed; the core then begins another one.
+/// A snapshot transfer fails if it makes no progress for this long. The core then starts a new
+/// transfer.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The size of one read or write during a snapshot transfer.
@@ -143,8 +144,8 @@ async fn receive_and_acknowledge(
     let inputs = shared.inputs.clone();
     let receiving = tokio::task::spawn_blocking(move || {
         let mut incoming = IncomingSnapshot::begin(&files.path, owner, files.sync)?;
-        // Report progress as contact: on a slow link, the snapshot may crowd out the leader's
-        // heartbeats.
+        // Tell the driver that the leader is alive whenever snapshot bytes arrive. On a slow link,
+        // the snapshot may delay the leader's heartbeats.
         let notify = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
         link.receive(&mut incoming, notify)?;
         Ok::<_, SnapshotTransferError>((incoming.length()?, incoming.finish()?, link))
@@ -192,8 +193,8 @@ impl SnapshotConnection {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
         stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
-        // Keepalives end the wait for the acknowledgement if this connection dies while the peer's
-        // link survives.
+        // The sender waits for the snapshot's acknowledgement without a timeout while the peer's
+        // main link is up. TCP keepalives end that wait if only this connection dies.
         let probes =
             TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
@@ -214,8 +215,9 @@ impl SnapshotConnection {
         if (self.is_cut_off)() { Err(SnapshotTransferError::CutOff) } else { Ok(()) }
     }
 
-    /// Sends the rest of `file`, which may be removed meanwhile, and periodically calls `report`
-    /// with the bytes sent. Then waits for the acknowledgement for as long as `is_connected` holds.
+    /// Sends the snapshot in `file` from its current position; deleting the file meanwhile does no
+    /// harm. Periodically calls `report` with the bytes sent. Then waits for the receiver's
+    /// acknowledgement, as long as `is_connected` returns true.
     fn send(
         mut self,
         index: u64,
@@ -301,7 +303,8 @@ impl SnapshotConnection {
     fn acknowledge(mut self, index: u64) -> Result<(), SnapshotTransferError> {
         let mut bytes = Vec::new();
         frame::encode_json(Kind::Received, &Received { index }, &mut bytes);
-        // This write does not block: the frame fits into the socket's buffer.
+        // The socket is in blocking mode, but this write returns at once, because the small frame
+        // fits into the socket's buffer.
         Ok(self.stream.write_all(&self.tls.seal(&bytes))?)
     }
 }

@@ -48,8 +48,8 @@ use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::link::round_trip::RoundTripMeter;
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// The random id of this process. It distinguishes twins, which may have the same advertised
-/// address and the same number of starts.
+/// A random id of this process. It tells apart two processes that were started from copies of one
+/// data directory, which may agree in their address and their count of starts.
 pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
     LazyLock::new(|| DaemonIncarnationId(rand::random()));
 
@@ -57,26 +57,29 @@ pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
 /// identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DuplicateNodeVerdict {
-    /// No other process has a link as that member.
+    /// No other process is connected with the identity of the dialling process.
     Alone,
-    /// Another process has a link as that member, but may be dead.
+    /// Undecided: another process is connected with the same identity, but has not yet shown that
+    /// it is still running.
     Open,
-    /// The linked process, at this address, has answered since the caller first dialled, so both
-    /// run.
+    /// Two processes run with the same identity: the connected one, at this address, has answered
+    /// after the other one first dialled.
     Twin(String),
 }
 
-/// The most calling processes that a link remembers. For a forgotten one, the proof starts over.
+/// The most dialling processes that are tracked per peer as possible duplicates of it. If an
+/// evicted process dials again, its check starts over.
 const CALLERS_MAX: usize = 16;
 
-/// Detects twins of one peer. It knows the process at the other end of the link, and the other
-/// processes that have dialled as the same member.
+/// Detects whether two processes run with the identity of one peer. It tracks the process that is
+/// connected, and any others that have dialled with the same identity.
 #[derive(Debug)]
 pub(super) struct DuplicateNodeDetector {
     linked: Option<DaemonIncarnationId>,
     address: String,
-    /// Each calling process, with the time of its first call. On a slow link, the proof that it is
-    /// a twin takes several calls.
+    /// Each other process that has dialled with the peer's identity, and when it first did. On a
+    /// slow link, it may dial several times before the connected process has proven to be running
+    /// too.
     callers: VecDeque<(DaemonIncarnationId, Instant)>,
 }
 
@@ -113,12 +116,14 @@ impl DuplicateNodeDetector {
     }
 }
 
-/// How long a caller waits for the decision whether it is a twin. That is enough for two pulses,
-/// and well within the caller's own timeout.
+/// How long a handshake may wait for the check whether the dialling process duplicates a connected
+/// member. This allows for two round-trip probes of the existing link, and is well within the
+/// dialling side's timeout.
 const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 
-/// How often the driver is asked whether a waiting caller is a twin. Each query makes it probe the
-/// existing link, which may be idle.
+/// How often a waiting handshake asks the driver whether the dialling process duplicates a
+/// connected member. Each query makes the driver probe the existing link, which may otherwise be
+/// idle.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks whether `caller`, which dials as an already linked member, has a twin. Returns the
@@ -140,15 +145,17 @@ pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<
     timeout(VERDICT_TIME_MAX, polling).await.ok()?
 }
 
-/// How long the node waits for its twin mark to be written before it fences itself. The disk may
-/// hang.
+/// A node that is found to duplicate another process records that in its data directory, and then
+/// stops acting as a member. It waits at most this long for the write, because the disk may hang.
 const MARK_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The pause before a failed write of the twin mark is retried.
+/// The pause between attempts to write the file that marks this node as a duplicate of another
+/// process.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Excludes this process from the cluster, because the member at `by` has proven that its twin runs
-/// at `twin`. Marks the data directory, and notifies the driver.
+/// Takes this process out of the cluster, because the member at the address `by` has proven that
+/// another process, at the address `twin`, runs with the same identity. Records that in the data
+/// directory, and notifies the driver.
 pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &SharedPeerState) {
     if shared.excluded.is_cancelled() {
         return;
@@ -159,8 +166,9 @@ pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &Shared
     let _ = shared.inputs.send(PeerInput::Excluded).await;
 }
 
-/// Writes the twin mark, and retries until that succeeds or the directory is gone. Without the
-/// mark, a restart would let this node into the cluster again.
+/// Writes the file that marks this node as a duplicate of another process. Without that file, a
+/// restart would let the node into the cluster again. Retries until the write succeeds, or the
+/// directory is gone.
 async fn mark(directory: Arc<Path>) {
     let mut has_failed = false;
     loop {
@@ -181,10 +189,12 @@ async fn mark(directory: Arc<Path>) {
     }
 }
 
-/// How often an excluded twin announces itself: as often as a missing member is dialled.
+/// How often a process that was excluded as a duplicate of a member tells the cluster that it still
+/// runs. Disconnected members are dialled at the same interval.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps notifying the members and seeds that this process is an excluded twin, until it exits.
+/// Starts tasks that keep telling the members and seeds that this process still runs, although it
+/// was excluded as a duplicate of a member. Their `health` checks then report it.
 pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());
@@ -213,8 +223,9 @@ async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), Hand
     channel.hear(|_| Ok(())).await
 }
 
-/// Records a twin of another member for `health` and `explain`, unless that member has been
-/// replaced. The caller must have verified the twin's key.
+/// Records, for `health` and `explain`, that the sender of the hello `twin` duplicates another
+/// member's identity. Does nothing if that member has been replaced. The caller must have verified
+/// the sender's key.
 pub(crate) fn note(twin: &Hello, shared: &SharedPeerState) {
     let ours = shared.view.borrow();
     let member = member_of(twin);

@@ -9,11 +9,13 @@ use std::time::Duration;
 use common::cluster::members::Member;
 use tokio::time::Instant;
 
-/// The most unknown nodes that are remembered. An operator has to introduce only one of them to
-/// this node; the others are kept so that `explain` can name them.
+/// The most nodes that are remembered for having dialled this one without being known to it. An
+/// operator needs only one of them for `--join ID.KEY@HOST:PORT`; the others are kept so that
+/// `explain` can name them.
 const STRANGERS_MAX: usize = 16;
 
-/// A member dials every second, so one that has not dialled for this long has stopped.
+/// An unknown node is no longer listed once it has not dialled for this long. A running node dials
+/// every second, so it has probably stopped.
 const KEPT_FOR: Duration = Duration::from_secs(3);
 
 /// The unknown nodes that have dialled this one most recently, each with the time of its last call.
@@ -30,7 +32,7 @@ impl RecentUnknownDiallers {
         all.push_back((stranger, Instant::now()));
     }
 
-    /// The nodes that still dial, in the order of their names.
+    /// The unknown nodes that have dialled this one within [`KEPT_FOR`], sorted by name.
     pub(crate) fn current(&self) -> Vec<Member> {
         let all = self.lock();
         let current = all.iter().filter(|(_, at)| at.elapsed() < KEPT_FOR);

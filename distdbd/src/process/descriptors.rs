@@ -21,15 +21,16 @@ const SCRAPES_MAX: u64 = 8;
 /// address checks, snapshot transfers, files, listeners and metrics scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The larger reserve if the descriptor limit is high. It also covers the extra connections to each
-/// member that `explain` and `top` open, which would otherwise reduce the clients' share.
+/// The file descriptors that are kept from clients if the process's limit is high. In addition to
+/// [`RESERVED`], this covers the connections that `explain` and `top` open to each member.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// The lowest descriptor limit at which the daemon starts. Below it, connections from clients or
 /// strangers could leave the node no descriptor to open its log.
 const DESCRIPTORS_MIN: u64 = 64;
 
-/// The maximum number of connections of each kind, so that no kind can use up all descriptors.
+/// The maximum number of connections of each kind, so that no kind can use up the process's file
+/// descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DescriptorLimits {
     pub(crate) clients: usize,
@@ -61,8 +62,9 @@ impl DescriptorLimits {
         Ok(Self::of(limit))
     }
 
-    /// Divides `limit` descriptors. A low limit leaves less than [`RESERVED`] for the node itself,
-    /// on the assumption that such a system has few members.
+    /// Divides `limit` file descriptors among the kinds of connections. Clients get at least a
+    /// quarter, even if that leaves the node less than [`RESERVED`]: a system with such a low limit
+    /// is assumed to have few members.
     fn of(limit: u64) -> Self {
         let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX + AGENT_HANDSHAKES_MAX);
         let spare = reserved.saturating_sub(RESERVED_MAX);

@@ -57,8 +57,8 @@ pub(crate) struct MemoryShortage {
     pub(crate) limit_bytes: u64,
 }
 
-/// How long a measurement is cached. Every probe checks for a shortage, and each measurement reads
-/// a dozen files.
+/// How long a measurement of the memory use and limit is cached. Every health probe needs one, and
+/// measuring reads a dozen files.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
 
 impl MemoryShortage {

@@ -35,8 +35,8 @@ use crate::peers::{self, PeerLinkClusterView};
 use crate::process::DaemonError;
 use crate::{directories, startup};
 
-/// How long to wait for a member to answer, or to dial this node. Running members dial a missing
-/// one every second.
+/// How long `distdbd recover` waits for a member to answer, or to dial this node. A running member
+/// dials each disconnected member every second.
 const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long a member that accepts connections may stay silent before it counts as frozen rather
@@ -104,7 +104,8 @@ impl RecoverArgs {
         let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
         let (snapshot, is_by_clock) = self.survivor_snapshot(node, &survey);
-        // Take the modes from the snapshot: unlike the node, it has applied the log to its end.
+        // Check in the new snapshot whether causal mode is enabled. The snapshot includes all log
+        // entries, whereas the node may not have applied the last ones.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         if let Some(objection @ Objection::Unresponsive(_)) = plan.objection()
@@ -181,8 +182,9 @@ impl RecoverArgs {
         }
     }
 
-    /// Returns this node's log summary. Fails if this node is not a Raft member, or if a summary on
-    /// the command line belongs to another cluster.
+    /// Returns how far this node's Raft log goes, for comparison with the other survivors. Fails if
+    /// this node is not a Raft member, or if a log summary on the command line belongs to another
+    /// cluster.
     fn own_summary(&self, node: &Node) -> anyhow::Result<LogSummary> {
         let name = self.args.node.clone();
         let (Some(raft), Some(cluster)) = (node.raft(), node.cluster()) else {
@@ -196,12 +198,13 @@ impl RecoverArgs {
         Ok(own)
     }
 
-    /// Whether `objection` makes this command fail.
+    /// Whether `objection`, a reason not to recover from this node, makes `distdbd recover` fail.
     ///
     /// - `--apply` fails on every objection, unless `--force` is given.
-    /// - `--plan` without summaries is the first step, and fails only if later steps can't help.
-    /// - `--plan` with summaries may run on any node. It tolerates some objections, to show what
-    ///   `--force` would do about them.
+    /// - `--plan` without the survivors' log summaries is the first step of a recovery. It fails
+    ///   only on objections that later steps can't resolve.
+    /// - `--plan` with log summaries may run on any node. It tolerates some objections, to show
+    ///   what `--force` would do about them.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
@@ -252,8 +255,8 @@ impl RecoverArgs {
     /// Listens on the stopped daemon's peer port, and returns the nodes that connect. This is the
     /// only way to find members that have joined or moved since the daemon stopped.
     ///
-    /// Fails if the port is in use or not permitted. Other errors only cause a warning: the disk
-    /// may have moved to another machine, which can't listen at the old address anyway.
+    /// Fails if the port is in use, or permission to bind it is denied. Other errors only cause a
+    /// warning, because the disk may now be in another machine that lacks the old address.
     async fn listen_for_members(
         &self,
         surveyor: &MemberSurveyor,
@@ -264,8 +267,9 @@ impl RecoverArgs {
         let began = Instant::now();
         match peers::address::bind(address).await {
             Ok(listener) => {
-                // Add the time that resolving the name took. Members resolve the same name before
-                // each attempt, so a slow name server makes them dial less often.
+                // Listen longer by the time that resolving this node's host name took. Members
+                // resolve that name before each attempt to connect, so a slow name server makes
+                // them dial less often.
                 let step_timeout = surveyor.step_timeout + began.elapsed();
                 Ok(MemberSurveyor { step_timeout, ..surveyor.clone() }.listen(listener).await)
             }
@@ -283,8 +287,9 @@ impl RecoverArgs {
     }
 }
 
-/// Waits up to [`FROZEN_AFTER`] for the members that accept connections, but have not answered. If
-/// none of them reacts, marks them all as lost in `survey`.
+/// Waits up to [`FROZEN_AFTER`] for a sign of life from the members that accept connections, but
+/// have not answered. If none gives one, their processes count as frozen, and all are marked as
+/// lost in `survey`.
 fn give_up_frozen_members(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
     let names = silent.iter().map(|member| member.name.as_str());

@@ -98,13 +98,15 @@ fn open_existing(
     seeds: &JoinSeeds,
 ) -> Result<OpenedDataDir, DaemonError> {
     let mut start = startup::open(args, path, seeds)?;
-    // Only a restore writes a snapshot of term 1, because a node's first election is in term 2.
+    // Check whether the snapshot was written by a restore. Only such a snapshot has Raft term 1,
+    // because a node's first election is in term 2.
     let restored = start.found.snapshot.as_mut().filter(|snapshot| snapshot.last.term == Term(1));
     let (Some(snapshot), Some(owner)) = (restored, start.storage.owner()) else { return Ok(start) };
     if !start.storage.is_log_empty().map_err(|error| disk::failure(path, &args.node, error))? {
         return Ok(start);
     }
-    // Wait for no gap in the revisions, because `--restore-only` has already left one.
+    // Pass 0 to skip the extra wait that keeps the new revision well above the backup's.
+    // `--restore-only` has already left that gap.
     let unix_us = startup::unix_us_after_pause(0);
     let revision = snapshot.state.revision;
     snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);
@@ -138,7 +140,8 @@ fn backup_to_restore(
         if !path.join(RECORD).exists() {
             return Err(DaemonError::Configuration(anyhow!(misused)));
         }
-        // The flag is left over from an earlier restore or recovery, and must not prevent a start.
+        // The node already has data, so `--revision-above` is left over from an earlier restore or
+        // recovery. It must not prevent a start.
         tracing::warn!("{misused}, and is ignored; remove it");
         return Ok(None);
     };

@@ -19,18 +19,20 @@ use tracing::Level;
 /// The most characters of keys in one line, so that no client can fill the log with a few requests.
 const KEYS_CHARS_MAX: usize = 256;
 
-/// The most logged requests that are remembered until their answer. A request whose client has left
-/// may never get one.
+/// The most unanswered requests that the audit log remembers in order to log their refusal. A limit
+/// is needed, because a request whose client has disconnected may never be answered.
 const OPEN_MAX: usize = 1_024;
 
-/// The most refusals that are logged per [`PERIOD`]. The next line says how many were omitted.
+/// The most refused requests that the audit log records per [`PERIOD`]. The next refusal that is
+/// logged says how many were omitted.
 const REFUSALS_MAX: u64 = 60;
 const PERIOD: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct AuditLog {
     open: BTreeMap<RequestId, LoggedRequest>,
-    /// When the current rate-limiting period began, and the number of refusals in it.
+    /// For limiting the log lines about refused requests: when the current [`PERIOD`] began, and
+    /// the number of refusals since.
     period: Option<(Instant, u64)>,
     omitted: u64,
 }
@@ -77,14 +79,15 @@ impl AuditLog {
     }
 }
 
-/// Logs a request if it asks for a change. Returns its details if it was logged at level `info`.
+/// Writes an audit log line for an administrative request, or at debug level for any write. Returns
+/// the request's details if the line has level `info`.
 fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     let administers = call.request.administers();
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
         return None;
     }
-    // Count a named etcd user as allowed: the log entry that grants the permission may not be
-    // applied on this node yet.
+    // Log a request with an etcd user name as allowed, without checking that user's permissions.
+    // This node may not have applied the Raft entry that grants them yet.
     let is_named = call.request.etcd_user().is_some_and(|user| !user.name.is_empty());
     let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let (uid, user, node) = call.user.as_ref()?.actor.parts()?;

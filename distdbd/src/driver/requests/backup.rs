@@ -29,7 +29,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(crate) struct BackupStreams {
     threads: BTreeMap<u64, Sender<(RequestId, BackupEncoderCommand)>>,
-    /// The revision of each connection's last backup.
+    /// For each client connection, the revision of its last backup. The node keeps the later
+    /// changes, because the client may request them next.
     revisions: BTreeMap<u64, u64>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
 }
@@ -103,7 +104,7 @@ fn none_open() -> Failure {
 struct BackupEncoder {
     requests: Receiver<(RequestId, BackupEncoderCommand)>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
-    /// The request that the next piece answers; `None` until the client has asked for that piece.
+    /// The client's request for the next chunk of the backup; `None` until that request arrives.
     request: Option<RequestId>,
     bytes: Vec<u8>,
     revision: u64,
@@ -166,7 +167,8 @@ impl BackupEncoder {
 }
 
 impl Write for BackupEncoder {
-    /// Buffers `bytes`. If the buffer is full, this first blocks until the client has requested it.
+    /// Adds `bytes` to the current chunk of the backup. If the chunk is already full, first waits
+    /// until the client requests it, and sends it.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() == PIECE_BYTES {
             self.send_piece(true)?;

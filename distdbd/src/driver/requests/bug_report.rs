@@ -18,22 +18,23 @@ use crate::control::ClientInput;
 use crate::driver::Driver;
 use crate::peers::remote_report;
 
-/// The most trace events, and the most log lines, in a report.
+/// A bug report contains at most this many trace events, and at most this many log lines.
 const LINES_MAX: usize = 200;
 
 /// The most events about links, roles and members that `top` gets.
 const STATE_CHANGES_MAX: usize = 32;
 
-/// The most connected users in a report.
+/// The most connected Unix users that a bug report lists.
 const USERS_MAX: usize = 50;
-/// The most processes of each connected user whose program names are read.
+/// A node's report names the programs that each Unix user has connected to it. It looks at no more
+/// than this many processes per user.
 const PROCESSES_MAX: usize = 20;
 
 /// Log lines in a report are cut to this length.
 const LINE_BYTES_MAX: usize = 1_024;
 
-/// The text fields of trace events that never hold keys or values, and so stay in a report without
-/// keys.
+/// The text fields of trace events that never contain stored keys or values. They are kept when
+/// keys are redacted from a bug report.
 const FIELDS_WITHOUT_KEYS: [&str; 10] =
     ["ev", "node", "node_id", "peer", "from", "to", "leader", "donor", "ballot", "how"];
 
@@ -74,8 +75,8 @@ pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
 }
 
 impl Driver {
-    /// Answers a request for a member's report. `None` if the report is fetched from another
-    /// member, in which case the answer comes later.
+    /// Answers an `inspect` request, which collects a member's data for a bug report or for `top`.
+    /// Returns `None` if the data must be fetched from another member; the answer then comes later.
     pub(super) fn inspect(
         &self,
         id: RequestId,
@@ -129,8 +130,9 @@ impl Driver {
         Report { report }
     }
 
-    /// Lists the connected users whom the first access rule would lock out, with the names of their
-    /// programs. Under systemd, the daemon can't see those names.
+    /// Lists the connected unprivileged users, with the names of their programs. These users would
+    /// lose access when the cluster gets its first access rule. Under systemd, the daemon can't
+    /// read the program names.
     fn connected_users(&self) -> Vec<Value> {
         let mut users = BTreeMap::new();
         for (user, peer) in self.clients.unprivileged_users() {
@@ -159,7 +161,8 @@ fn without_keys(Report { mut report }: Report) -> Report {
         });
     }
     for line in list(&mut report, "/log") {
-        // Only the lines of the audit log contain keys, in their last field, `what`.
+        // Redact stored keys from the log lines. Only audit log lines contain keys, in their last
+        // field, `what`, so cut the line there.
         if let Value::String(line) = line
             && let Some(at) =
                 [" what=", "\"what\":"].iter().filter_map(|field| line.find(field)).min()

@@ -14,10 +14,12 @@ use crate::driver::Driver;
 use crate::peers::PeerInput;
 use crate::peers::member_survey::{MemberSurveyor, SurveyedExplainRequest};
 
-/// How long a member has for each step of a survey. It is short, because an operator is waiting.
+/// When `explain` queries another member, the timeout for each step: connecting, the handshake, and
+/// the answer. It is short, because an operator is waiting.
 const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The node counts as just started for this long. By then, every running member has dialled it.
+/// For this long after the daemon's start, `explain` treats the node as just started. After that,
+/// every running member has had time to connect to it.
 const START_TIME: Duration = Duration::from_secs(2);
 
 /// The most `explain` requests that wait for a survey. Further ones are answered from this node's
@@ -34,7 +36,7 @@ pub(crate) struct PendingExplainRequests {
 }
 
 impl Driver {
-    /// Whether an `explain` should wait for the other members.
+    /// Whether an `explain` request should query the other members before it is answered.
     pub(super) fn explain_needs_survey(&self) -> bool {
         (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
             && self.shutdown.is_none()
@@ -63,7 +65,8 @@ impl Driver {
         });
     }
 
-    /// Subscribes to the running survey, or starts a new one.
+    /// Starts querying the other members for `explain`, unless such a survey is already running.
+    /// Returns a receiver of the survey's results.
     fn join_survey(&mut self) -> watch::Receiver<Survey> {
         if let Some(open) =
             self.pending_explains.survey.as_ref().filter(|survey| survey.has_changed().is_ok())

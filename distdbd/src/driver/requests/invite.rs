@@ -15,8 +15,8 @@ use crate::join::proof;
 /// enough to join.
 const ADDRESSES_MAX: usize = 5;
 
-/// If `call` asks for an invitation, generates its secret, and puts the secret's hash into the
-/// call.
+/// If `call` requests an invitation for a new member or agent, generates and returns the
+/// invitation's secret. Only the secret's hash is put into `call`, to be stored.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no invitations")]
 pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     let verifier = match &mut call.request {
@@ -27,14 +27,18 @@ pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     *verifier = proof::verifier(&secret);
-    // Don't deduplicate retries: the secret is not stored, so the first answer can't be repeated.
+    // Clear the ids by which a retried request is recognised. The secret is not stored, so a retry
+    // could not be given the first reply again.
     call.tag = None;
     call.once = None;
     Some(secret)
 }
 
-/// Builds the reply, with the token, for an invitation that the core has stored at log index
-/// `index`. `better_addresses` are added for machines that can't reach the advertised ones.
+/// Builds the reply to a request for an invitation, which contains the join token. `index` is the
+/// log index at which the invitation was stored.
+///
+/// `better_addresses` are alternatives for machines that can't reach the members' advertised
+/// addresses.
 pub(crate) fn reply(
     invitation: InvitationId,
     index: u64,

@@ -10,19 +10,22 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// After this many failed logins, only one attempt per [`INTERVAL`] is checked. A gateway allows
-/// each client address half of that, so one address can't lock out the others.
+/// After this many failed etcd logins, only one attempt per [`INTERVAL`] is checked. The etcd
+/// gateway limits each client address to half of this allowance, so that one address can't lock out
+/// the others.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// For each pair of a caller (a Unix user or a role) and an etcd user, the time at which its failed
-/// logins will all have expired. Only existing etcd users are counted, which bounds the map's size.
+/// Rate-limits failed etcd logins. The key is the caller (a Unix user or an agent's role) and the
+/// etcd user name. The value is the time at which their failed logins no longer count.
+///
+/// Only existing etcd users are tracked, which bounds the map's size.
 #[derive(Default)]
 pub(crate) struct LoginThrottle(BTreeMap<(String, String), Time>);
 
 impl LoginThrottle {
-    /// Counts a login with a wrong password. Above the limit, refuses right and wrong passwords
-    /// alike.
+    /// Rate-limits etcd logins with a wrong password. Once the limit is reached, this also refuses
+    /// the right password, so that further guesses reveal nothing.
     pub(crate) fn check(&mut self, node: &Node, now: Time, call: &Call) -> Result<(), Failure> {
         let Request::EtcdAuth(AuthQuery { ask: AuthQuestion::Login { user, hash }, .. }) =
             call.request.unwrapped()
@@ -47,8 +50,9 @@ impl LoginThrottle {
     }
 }
 
-/// Whether the caller is the member's own gateway, which throttles each client address itself. A
-/// limit on all its clients together would lock users out.
+/// Whether the caller is this member's own etcd gateway. Its logins are not throttled here, because
+/// it throttles each client address itself. One limit shared by all its clients would lock users
+/// out.
 fn is_gateway(node: &Node, call: &Call) -> bool {
     let announcement = Call::new(Request::MemberUrls(MemberUrls::new(Vec::new())));
     node.permit(&mut Call { user: call.user.clone(), ..announcement }).is_ok()

@@ -10,8 +10,9 @@ use crate::peers::LamportStampedMessages;
 /// Collects the messages that have arrived since the last batch went to the driver.
 #[derive(Default)]
 pub(super) struct PeerFrameDecoder {
-    /// The batch so far. It is kept between reads, because a clock frame may arrive long before the
-    /// end of its message.
+    /// The messages decoded so far, with the sender's Lamport clock. This is kept between reads,
+    /// because the frame with the clock may arrive long before the message that follows it is
+    /// complete.
     stamped: LamportStampedMessages,
     /// The size of the frames of the messages in `stamped`.
     bytes: usize,

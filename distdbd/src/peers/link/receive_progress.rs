@@ -13,12 +13,12 @@ use tokio::time::Instant;
 /// well within any useful election timeout.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A pause within a frame counts as contact for as long as the link needs for this many bytes: 2 s
-/// at 2 Mbit/s, 40 ms at 100 Mbit/s.
+/// If a peer pauses in the middle of a frame, it still counts as alive for as long as its link
+/// needs to transfer this many bytes: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
 const QUEUE_BYTES: u32 = 512 * 1024;
 
-/// The smallest sample for estimating a link's speed. Fewer bytes say little, and count as this
-/// many.
+/// A link's speed is estimated as bytes received divided by time waited. A small sample is
+/// unreliable, so the byte count is raised to at least this value.
 const SAMPLE_BYTES_MIN: u32 = 64 * 1024;
 
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -26,25 +26,27 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Tracks an incomplete incoming frame, and estimates the link's speed.
 #[derive(Debug, Default)]
 pub(super) struct FrameReceiveProgress {
-    /// `Some` while a frame is incomplete.
+    /// The frame that has begun to arrive, but is not complete; `None` between frames.
     awaited: Option<IncompleteFrame>,
-    /// The bytes that arrived while a frame was incomplete. With `waited`, they give the link's
-    /// speed. Both are halved when this exceeds [`QUEUE_BYTES`], so that old samples fade.
+    /// The bytes received while waiting for the rest of a frame. Divided by `waited`, they estimate
+    /// the link's speed. Both fields are halved when `bytes` exceeds [`QUEUE_BYTES`], so that old
+    /// samples fade.
     bytes: u32,
     waited: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct IncompleteFrame {
-    /// When the wait for the next bytes began.
+    /// When the reader began to wait for the next bytes of this frame.
     since: Instant,
     /// When the driver last got a message or a notification from this link.
     notified_at: Instant,
 }
 
 impl FrameReceiveProgress {
-    /// Records that the next read begins. `has_delivered` says that the driver has just got all
-    /// messages that had begun to arrive before the last read.
+    /// Call this before each read from the socket. `is_incomplete` says that a frame has partly
+    /// arrived. `has_delivered` says that messages were just passed to the driver and no fragmented
+    /// message is pending, so the driver knows that the peer is alive.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
         let notified_at =
             self.awaited.filter(|_| !has_delivered).map_or(now, |frame| frame.notified_at);
@@ -62,8 +64,8 @@ impl FrameReceiveProgress {
         }
     }
 
-    /// When to notify the driver next that the peer is alive. `None` if no frame is incomplete, or
-    /// its pause has lasted too long.
+    /// While a frame has partly arrived, returns when to next tell the driver that the peer is
+    /// alive. `None` between frames, or if the peer has sent nothing for too long.
     pub(super) fn due(&self) -> Option<Instant> {
         let IncompleteFrame { since, notified_at } = self.awaited?;
         let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);

@@ -12,21 +12,23 @@ use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The measurements of a link and of the peer's disk. A peer whose version sends no pulses has no
-/// round trip or sync time.
+/// Timing measurements of a peer's link and disk. The round-trip and fsync times are `None` if the
+/// peer's version is too old to report them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PeerLinkTimings {
     /// The round-trip time, including the time that messages are queued on a slow link.
     pub(crate) round_trip: Option<Duration>,
-    /// The duration of the peer's disk syncs; see [`common::node::Node::sync_time`].
+    /// How long the peer's current or recent fsync has taken, as the peer reports it; see
+    /// [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
-    /// The peer's sync time if it has grown since the previous pulse, which suggests that the sync
-    /// is still running.
+    /// The peer's fsync duration, if it is higher than in the peer's previous report. That suggests
+    /// that the fsync is still running.
     pub(crate) running_sync: Option<Duration>,
     /// For how long the queue of messages to the peer has not drained.
     pub(crate) sending: Duration,
-    /// For how long every read has ended in the middle of a message, which suggests that the peer
-    /// has a backlog for this node.
+    /// For how long the peer has been sending without a break: every read from the socket has ended
+    /// in the middle of a message. A long time suggests that messages for this node are piling up
+    /// at the peer.
     pub(crate) receiving: Duration,
 }
 
@@ -35,9 +37,11 @@ pub(crate) struct PeerLinkTimings {
 pub(crate) struct RoundTripMeter {
     origin: Instant,
     sent: Option<Instant>,
-    /// The timestamp of the oldest pulse that the peer has not echoed yet.
+    /// The oldest timestamp that this node has sent and the peer has not echoed yet, in
+    /// microseconds since `origin`.
     unanswered: Option<u64>,
-    /// The timestamp of the latest pulse that the peer has echoed.
+    /// The latest of this node's timestamps that the peer has echoed, in microseconds since
+    /// `origin`.
     echoed: Option<u64>,
     /// The timestamp in the peer's last pulse, and when that pulse arrived.
     heard: Option<(u64, Instant)>,
@@ -62,7 +66,9 @@ impl RoundTripMeter {
         }
     }
 
-    /// Returns a pulse to send, unless the last one was sent less than [`INTERVAL`] ago.
+    /// Returns the next pulse (a timestamp for measuring round trips), or `None` if the last one
+    /// was sent less than [`INTERVAL`] ago. The pulse also reports `sync`, this node's fsync
+    /// duration.
     pub(crate) fn next(&mut self, now: Instant, sync: Duration) -> Option<Pulse> {
         if self.sent.is_some_and(|sent| now < sent + INTERVAL) {
             return None;
@@ -81,19 +87,22 @@ impl RoundTripMeter {
         let Some((echoed, held)) = pulse.echo_us else { return };
         self.echoed = self.echoed.max(Some(echoed));
         self.unanswered.take_if(|sent| *sent <= echoed);
-        // If a pulse is still unanswered, the round trip takes at least as long as that pulse has
-        // waited.
+        // Measure from the echoed timestamp, excluding the time `held` that the peer kept it. If a
+        // later timestamp is still not echoed, the round trip is at least as long as the wait for
+        // that echo.
         let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
         let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
         self.round_trips = [self.round_trips[1], Some(took)];
     }
 
-    /// Makes the next heartbeat carry a pulse, regardless of [`INTERVAL`].
+    /// Makes the next heartbeat carry a timestamp for the peer to echo, even if [`INTERVAL`] has
+    /// not passed since the last one.
     pub(crate) fn request_pulse(&mut self) {
         self.sent = None;
     }
 
-    /// Whether the peer has echoed a pulse that was sent after `time`.
+    /// Whether the peer has echoed a timestamp that was sent after `time`. That proves that the
+    /// peer was running after `time`.
     pub(crate) fn has_echo_after(&self, time: Instant) -> bool {
         self.echoed > Some(micros(time - self.origin))
     }

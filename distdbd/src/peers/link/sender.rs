@@ -22,11 +22,12 @@ use crate::peers::link::backlog::{LinkBacklog, MessageLane, QueuedFrame};
 use crate::peers::link::busy_time::LinkBusyTime;
 use crate::tls::TlsSession;
 
-/// A link whose backlog exceeds this size is closed. The senders keep each lane far below it,
-/// except when a prefix is deleted in broadcast mode.
+/// A link is closed if more than this many bytes are queued for it. Flow control normally keeps the
+/// queue far smaller; only deleting a prefix in broadcast mode can queue this much.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Under an injected bandwidth limit, the next write makes up for a timer that was up to this late.
+/// With an injected bandwidth limit, a timer paces the writes. If the timer fires late, the next
+/// write compensates for at most this much of the delay.
 const TIMER_LATENESS_MAX: Duration = Duration::from_millis(20);
 
 /// The sending half of a link, which the driver and the link's writer task share. The socket is
@@ -49,8 +50,8 @@ struct LinkSenderState {
     /// Encrypted bytes that the socket has not accepted yet.
     sealed: Bytes,
     backlog: LinkBacklog,
-    /// The frame with this node's latest Lamport clock. It is sent before each time slice of the
-    /// backlog.
+    /// The encoded frame with this node's latest Lamport clock. It is sent ahead of each batch of
+    /// frames that is taken from `backlog`.
     stamp: Vec<u8>,
     /// The earliest time of the next write, while an injected fault limits the bandwidth.
     not_before: Option<Instant>,
@@ -61,7 +62,7 @@ struct LinkSenderState {
 /// What the link's writer task waits for next.
 enum LinkWriterWaitReason {
     Socket,
-    /// New messages, or the given time if there is one.
+    /// The task waits until a message is queued, but at most until the given time, if any.
     Work(Option<Instant>),
     End,
 }
@@ -112,7 +113,8 @@ impl LinkSender {
         }
     }
 
-    /// Adds a message to the backlog. `delay` is that of an injected fault.
+    /// Queues a message for sending. `stamp` is the frame with this node's Lamport clock. `delay`
+    /// is zero unless fault injection delays the message.
     pub(super) fn queue(&self, queued_frame: QueuedFrame, stamp: &[u8], delay: Duration) {
         let mut state = self.lock();
         stamp.clone_into(&mut state.stamp);
@@ -124,8 +126,8 @@ impl LinkSender {
         self.work.notify_one();
     }
 
-    /// Adds a message to the backlog, and at once writes what the socket accepts. So messages
-    /// overtake each other only while the socket is full.
+    /// Queues a message, and immediately writes as much as the socket accepts. Writing at once
+    /// keeps the queue empty, so it can reorder messages only while the socket is full.
     fn push(&self, state: &mut LinkSenderState, queued_frame: QueuedFrame) {
         let time_slices = state.backlog.time_slices_of(queued_frame.length());
         state.backlog.push(queued_frame);
@@ -142,8 +144,8 @@ impl LinkSender {
         self.work.notify_one();
     }
 
-    /// Runs the writer task, which sends the backlog, and notifies `drained` whenever that has
-    /// shrunk.
+    /// Runs the link's writer task, which sends the queued messages. Notifies `drained` whenever
+    /// the queue has shrunk.
     pub(super) async fn run(self: Arc<Self>, drained: Arc<Notify>) -> io::Result<()> {
         loop {
             match self.advance(&drained)? {
@@ -186,8 +188,8 @@ impl LinkSender {
         })
     }
 
-    /// Makes one write to the socket: the remaining encrypted bytes, or else the backlog's next
-    /// time slice.
+    /// Makes one write to the socket. It sends the encrypted bytes that are left from the last
+    /// write, if any. Otherwise it encrypts and sends the next batch of queued frames.
     fn write(&self, state: &mut LinkSenderState) -> io::Result<()> {
         if state.sealed.is_empty() && state.backlog.has_ready_frames() {
             let mut frames = state.stamp.clone();
