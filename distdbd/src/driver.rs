@@ -89,8 +89,8 @@ pub(crate) struct Driver {
     /// When the disk was last checked and found full; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
-    /// Whether this node may have been removed because `distdbd recover` has continued the cluster
-    /// without it on another node.
+    /// Whether this node's removal from the cluster may be due to `distdbd recover` having run on
+    /// another node.
     pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,

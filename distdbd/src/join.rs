@@ -71,8 +71,8 @@ struct WireJoinResponse {
     /// If the new node is accepted: other members of the cluster, in case the accepting member
     /// fails before it has sent the full member list.
     ///
-    /// The new node trusts a member only if it knows that member's key. Knowing the join token is
-    /// not enough, because a removed member knows it too.
+    /// The new node needs their keys to trust them. A proof for the join token is not enough,
+    /// because a removed member can still compute one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
@@ -247,7 +247,7 @@ async fn check_introduction(
 
 /// Sends one join request, and returns the answer and the other members that it lists. An answer
 /// that admits or removes this node is believed only if the responder has a known key, or proves
-/// that it knows the join token.
+/// that it knows the hash of the join token's secret.
 async fn request_once(
     address: &str,
     seeds: &JoinSeeds,

@@ -150,7 +150,8 @@ impl BackgroundWriteDisk {
     }
 
     /// Replaces the cached listing of the data directory, if the log writer thread has sent a new
-    /// one. If the new listing lacks a file that the node needs, returns that file's name instead.
+    /// one. If that listing shows that a needed file was deleted, truncated or replaced, returns
+    /// the file's name instead.
     pub(crate) fn take_listing(&mut self) -> Option<String> {
         let listing = match self.pending_listing.as_ref()?.try_recv() {
             Err(mpsc::TryRecvError::Empty) => return None,

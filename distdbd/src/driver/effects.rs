@@ -34,8 +34,8 @@ const FANOUT_LINES_MIN: usize = 128;
 /// unless its capacity exceeds this many bytes.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most keys that one job of the core may visit on the event loop's thread, which takes about 5
-/// ms. A larger job runs on another thread.
+/// The most work that the core does in one step on the event loop's thread, counted in visited
+/// keys: about 5 ms. Longer work runs as a job on another thread.
 const STEP_COST_MAX: u64 = 100_000;
 
 impl Driver {

@@ -39,8 +39,8 @@ pub(crate) struct SelfFencing {
 
 #[derive(Debug)]
 enum FencingCause {
-    /// A file in the data directory was deleted or replaced. The string names the file for the
-    /// operator.
+    /// A file in the data directory was truncated, deleted or replaced. The string is a message for
+    /// the operator that names the file.
     Files(String),
     Twin,
 }

@@ -46,8 +46,10 @@ pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared:
 }
 
 /// Records a warning that the seed at `address` claims to belong to another cluster. The warning
-/// expires after `kept_for`. If the seed also proves that it knows this node's cluster secret, the
-/// warning makes `health` fail.
+/// expires after `kept_for`.
+///
+/// If the seed also proves that it knows this node's cluster secret, and that secret is not
+/// withdrawn, records a second warning, which makes `health` fail.
 async fn record_foreign_seed(
     address: &str,
     secret: ClusterSecret,

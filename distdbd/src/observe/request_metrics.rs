@@ -32,8 +32,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) syncs: Histogram,
     /// The durations of the last two syncs.
     last_syncs: [Duration; 2],
-    /// Whether an fsync has ended in the current iteration of the event loop. If so, requests that
-    /// are answered now count as having waited for the disk.
+    /// Whether an fsync has ended in the current iteration of the event loop. If so, a slow request
+    /// that is answered now is logged as having waited for the disk.
     pub(crate) has_synced: bool,
     /// The total time that the event loop has waited for input.
     pub(crate) idle: Duration,
@@ -53,8 +53,9 @@ pub(crate) struct RequestStopwatch {
     kind: Kind,
     read_at: Instant,
     queued: Duration,
-    /// The event loop's total waiting time ([`RequestMetrics::idle`]) when this request arrived.
-    /// Its growth since then is the time that the request has spent waiting.
+    /// The event loop's total waiting time ([`RequestMetrics::idle`]) when the driver received this
+    /// request. Its growth since then estimates how long the request has waited for the disk and
+    /// for peers.
     idle: Duration,
 }
 

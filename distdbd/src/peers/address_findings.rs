@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// packets.
 const REPORTED_FAILURES: u32 = 2;
 
-/// A failure to reach a member at its address is forgotten unless it recurs within this time. A
-/// running member causes new attempts, so without them it has probably stopped.
+/// A failure to reach a member at its address is forgotten unless it recurs within this time. If it
+/// does not recur, the member has probably stopped.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -29,8 +29,8 @@ struct Findings {
     members: BTreeMap<NodeId, FailedAddress>,
 }
 
-/// An address of this machine that ranks above the advertised one, but is not advertised because
-/// not all members are known to reach it.
+/// An address of this machine that the node prefers to its advertised one, and would advertise if
+/// all members could reach it.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
     /// The preferred address that this node can't advertise yet, followed by the seeds, which are

@@ -48,8 +48,8 @@ const LONG_BYTES: usize = 256 * 1024;
 /// The most bytes that one read takes from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The first protocol version that lets a connected member change its address. A peer with an
-/// earlier version would refuse all further connections from the new address, even snapshot
+/// The first protocol version that lets a connected member change its address. While a link is up,
+/// a peer with an earlier version refuses handshakes that announce a new address, even for snapshot
 /// transfers. So when this node's address changes, it closes its links to such peers.
 const ADDRESS_CHANGE_VERSION: u32 = 4;
 

@@ -79,8 +79,9 @@ impl AuditLog {
     }
 }
 
-/// Writes an audit log line for an administrative request, or at debug level for any write. Returns
-/// the request's details if the line has level `info`.
+/// Writes an audit log line if `call` asks for a change: at level `info` for a permitted
+/// administrative request, and otherwise at level `debug`. Returns the request's details if the
+/// line has level `info`.
 fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     let administers = call.request.administers();
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {

@@ -26,8 +26,8 @@ const STATE_CHANGES_MAX: usize = 32;
 
 /// The most connected Unix users that a bug report lists.
 const USERS_MAX: usize = 50;
-/// A node's report names the programs that each Unix user has connected to it. It looks at no more
-/// than this many processes per user.
+/// A node's report names the programs that are connected to it, for each Unix user. At most this
+/// many processes per user are looked up.
 const PROCESSES_MAX: usize = 20;
 
 /// Log lines in a report are cut to this length.

@@ -34,10 +34,10 @@ pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     Some(secret)
 }
 
-/// Builds the reply to a request for an invitation, which contains the join token. `index` is the
-/// log index at which the invitation was stored.
+/// Builds the reply that gives a client the join token for a new invitation. `index` is the log
+/// index at which the invitation was stored.
 ///
-/// `better_addresses` are alternatives for machines that can't reach the members' advertised
+/// The token also lists `better_addresses`, for machines that can't reach the members' advertised
 /// addresses.
 pub(crate) fn reply(
     invitation: InvitationId,

@@ -126,8 +126,8 @@ impl LinkSender {
         self.work.notify_one();
     }
 
-    /// Queues a message, and immediately writes as much as the socket accepts. Writing at once
-    /// keeps the queue empty, so it can reorder messages only while the socket is full.
+    /// Queues a message, and immediately writes as much as the socket accepts. So messages stay
+    /// queued, and may overtake each other, only while the socket is full.
     fn push(&self, state: &mut LinkSenderState, queued_frame: QueuedFrame) {
         let time_slices = state.backlog.time_slices_of(queued_frame.length());
         state.backlog.push(queued_frame);
