@@ -1,4 +1,4 @@
-//! Lab 1: broadcast replication.
+//! Broadcast mode (Lab 1): replication without a leader or acknowledgements.
 //!
 //! Each node holds its own copy of all keys. There is no leader: every node accepts writes, stores
 //! them, and sends them to all connected peers. There are no acknowledgements and no retries. So

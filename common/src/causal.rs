@@ -1,4 +1,4 @@
-//! Lab 2: causal replication.
+//! Causal mode (Lab 2): replication with vector clocks and acknowledgements.
 //!
 //! Every node accepts reads and writes at any time, even if it can reach no other node. A write is
 //! durable on the node that accepts it before it is acknowledged, and is resent to each member

@@ -1,4 +1,4 @@
-//! Lab 3, raft mode: the part that serves clients, above the consensus of [`crate::raft`].
+//! Raft mode (Lab 3): the part that serves clients, above the consensus of [`crate::raft`].
 //!
 //! Every node accepts requests, and answers its clients itself. Writes go to the leader, which
 //! proposes them. A client's writes keep their order, even if the leader changes, and a write with

@@ -337,7 +337,7 @@ impl PeerConnectErrors {
     }
 }
 
-/// State that all tasks of links share.
+/// The state that is shared by all async tasks which serve connections to peers.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedPeerState {
     pub(crate) view: watch::Receiver<PeerLinkClusterView>,

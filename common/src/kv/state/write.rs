@@ -144,7 +144,7 @@ impl State {
         Ok(after)
     }
 
-    /// The keys with a prefix that are in raft mode.
+    /// Returns the keys that begin with `prefix`, omitting those that are not in raft mode.
     pub(super) fn raft_keys(&self, prefix: &str) -> Vec<Key> {
         let span = Span::bytes(prefix.as_bytes(), None, None);
         let keys = self.within(&span, None).map(|(key, _)| key);

@@ -36,8 +36,8 @@ enum WalCrashTestStep {
 enum ProtocolsInWalCommit {
     One(Kind),
     Both,
-    /// The commit rewrites the entire Raft log after Raft's snapshot, and adds a record of causal
-    /// mode.
+    /// One write to the write-ahead log stores all Raft entries since the last snapshot again, plus
+    /// one entry of causal mode.
     Anew,
 }
 

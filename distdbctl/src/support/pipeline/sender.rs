@@ -44,7 +44,7 @@ pub(super) struct PipelineRequestSender<T> {
     queue: SyncSender<InFlightPipelineLine<T>>,
     /// Gets one message for each reply that the pipeline's receiving thread has read.
     answered: Receiver<()>,
-    /// The number of sent requests whose replies the receiver has not yet reported.
+    /// The number of sent requests for which no message has arrived on `answered` yet.
     unanswered: usize,
     order: Order,
     timeout: Duration,

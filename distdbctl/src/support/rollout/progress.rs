@@ -202,7 +202,7 @@ impl ProgressTracker {
 
 struct ViewWithReports {
     view: RolloutView,
-    /// What each process of the rollout reports about itself; `None` if this was not read.
+    /// What each process of the rollout reports about itself; `None` if no reports were fetched.
     reports: Option<Vec<Written<ProcessReport>>>,
 }
 

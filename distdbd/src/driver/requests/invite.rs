@@ -11,8 +11,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::join::proof;
 
-/// The most member addresses in a token, and the most alternative addresses. One that answers is
-/// enough to join.
+/// An invitation token lists at most this many members' addresses, and at most as many alternative
+/// ones. A few are enough, because a node needs only one that answers in order to join.
 const ADDRESSES_MAX: usize = 5;
 
 /// If `call` requests an invitation for a new member or agent, generates and returns the

@@ -130,8 +130,8 @@ impl<'a> RenderOutputFile<'a> {
     }
 
     /// Recreates a deleted output file with its last text, without contacting a node. Returns
-    /// whether a reload is now due. None is due if the reload itself removed the file, because that
-    /// would loop for ever.
+    /// whether the user's `--reload` command has to run. It must not if that command itself moved
+    /// the file away, because that would loop for ever.
     pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;
