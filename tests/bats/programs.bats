@@ -336,6 +336,7 @@ has_got() {
 (true & echo $! >second)
 echo >gate
 while [ -e "/proc/$(cat first)" ] || [ -e "/proc/$(cat second)" ]; do read -rt 0.02 <>never; done
+exit 0
 END
     mkfifo gate
     for name in 'exec app/ --restart' 'exec app/ --restart --rollout r' 'register s v'; do
