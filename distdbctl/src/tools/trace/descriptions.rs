@@ -13,6 +13,7 @@ pub(super) fn sentence(name: &str, line: &Value) -> Option<&'static str> {
         "Unlink" => "lost the connection to {peer}: {reason}",
         "Member" => "learned that {name} is at {address}",
         "NameTaken" => "refused a second node named {name}",
+        "ImplausibleWallClock" => "could not raise its revisions, because its wall clock is wrong",
         "DiskFull" if is("is_full") => "ran out of disk space",
         "DiskFull" => "has disk space again",
         "Suspect" => "suspects that {peer} has failed",
