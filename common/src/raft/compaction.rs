@@ -36,6 +36,10 @@ const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 /// The most entries that one batch drops from memory. Dropping so many takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
+/// While a voter is absent, a node takes a snapshot as soon as the log in memory has grown by the
+/// state's size divided by this number. A larger number saves memory, but writes more to the disk.
+const PILED_UP_PARTS: u64 = 3;
+
 /// Voters are divided into this many groups, called ranks, so that they take their snapshots at
 /// different times. Each rank above the lowest adds another tenth to its count of applied bytes,
 /// and so reaches the threshold for a snapshot earlier.
@@ -176,7 +180,8 @@ impl Raft {
         }
         let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space);
         let due_since = self.snapshots.due_since.take().unwrap_or(now);
-        let is_needed = behind > 0 && (self.snapshots.is_wanted || is_snapshot_smaller_than_lag);
+        let is_log_too_large = is_snapshot_smaller_than_lag || self.is_log_piling_up(applied.0);
+        let is_needed = behind > 0 && (self.snapshots.is_wanted || is_log_too_large);
         if !(is_due || is_needed) || self.snapshots.writing.is_some() {
             return None;
         }
@@ -222,6 +227,21 @@ impl Raft {
                 self.log.bytes_behind(progress.match_index()).max(self.snapshots.bytes / 2);
             self.peers.contains_key(member) && lacked > bytes
         })
+    }
+
+    /// Whether a voter is absent, and the entries that this node keeps for it take so much memory
+    /// that an early snapshot should release them. `applied_bytes` is the size of the entries that
+    /// were applied since the last snapshot.
+    ///
+    /// Such a snapshot does not wait for its turn: the log would keep growing meanwhile. The rule
+    /// ends when the voter reconnects, so that it does not cause snapshots during the catch-up.
+    fn is_log_piling_up(&self, applied_bytes: u64) -> bool {
+        let releasable = self.log.bytes_behind(self.snapshots.index).min(applied_bytes);
+        let bytes_min = (self.config.keeping.log_memory_bytes as u64).saturating_mul(2);
+        let is_absent = |voter| voter != self.config.node && !self.is_connected(voter);
+        releasable >= bytes_min.max(self.machine.bytes / PILED_UP_PARTS)
+            && self.free_space == FreeSpace::Free
+            && self.configuration().voters().any(is_absent)
     }
 
     /// Handles a snapshot that could not be written for lack of disk space. Requests another one,

@@ -158,6 +158,54 @@ fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
     assert_eq!(cluster.log(2).len(), 52, "the disk has all");
 }
 
+/// The size of the state in [`log_peak_beside_node_3`], and of each entry that is written to it.
+const STATE_BYTES: u64 = 400 * ENTRY_BYTES;
+const ENTRY_BYTES: u64 = (Entry::OVERHEAD + b"command".len()) as u64;
+
+/// Writes 900 entries that node 3 does not get, and lets nodes 1 and 2 write each snapshot that they
+/// begin. Returns the largest log that one of them had in memory, and their number of snapshots.
+fn log_peak_beside_node_3(is_connected: bool) -> (u64, u32) {
+    let mut cluster = lagging();
+    if !is_connected {
+        cluster.step(1, Input::PeerDown(NodeId(3)));
+        cluster.step(2, Input::PeerDown(NodeId(3)));
+    }
+    let mut peak = 0;
+    let mut snapshots = 0;
+    for _ in 0..900 {
+        write(&mut cluster, 1, &[1, 2]);
+        for node in [1, 2] {
+            let raft = cluster.nodes.get_mut(&node).expect("it is up");
+            raft.machine.bytes = STATE_BYTES;
+            // With a snapshot of this size, a voter would wait for seconds until it is its turn.
+            raft.machine.saved_bytes = 512 * 1024 * 1024;
+            // In reality, an entry's overhead is small beside its command.
+            raft.snapshots.applied_bytes += Entry::OVERHEAD as u64;
+            peak = peak.max(raft.log.bytes());
+            if let Some((last, _)) = raft.begin_snapshot(cluster.now) {
+                snapshots += 1;
+                cluster.step(node, Input::SnapshotWritten(last.index.0));
+            }
+            let raft = cluster.raft(node);
+            assert!(raft.log.base().index <= raft.snapshots.index, "node 3 needs no new snapshot");
+        }
+    }
+    (peak, snapshots)
+}
+
+#[test]
+fn the_log_for_an_absent_voter_stays_a_fraction_of_the_state() {
+    let (peak, snapshots) = log_peak_beside_node_3(false);
+    assert!(peak <= STATE_BYTES / 2, "{peak} bytes");
+    assert!(snapshots <= 2 * 8, "{snapshots} snapshots");
+}
+
+#[test]
+fn a_connected_voter_that_lags_causes_no_early_snapshot() {
+    let (_, snapshots) = log_peak_beside_node_3(true);
+    assert_eq!(snapshots, 0);
+}
+
 #[test]
 fn voters_take_turns_if_a_large_snapshot_is_due_on_all_at_once() {
     let mut cluster = lagging();
