@@ -36,8 +36,9 @@ const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 /// The most entries that one batch drops from memory. Dropping so many takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
-/// While a voter is absent, a node takes a snapshot as soon as the log in memory has grown by the
-/// state's size divided by this number. A larger number saves memory, but writes more to the disk.
+/// While a voter is absent, a node takes a snapshot once the log in memory has grown by the state's
+/// size divided by this number; see [`Raft::is_log_piling_up`]. A larger number saves memory, but
+/// writes more to the disk.
 const PILED_UP_PARTS: u64 = 3;
 
 /// Voters are divided into this many groups, called ranks, so that they take their snapshots at
@@ -180,7 +181,7 @@ impl Raft {
         }
         let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space);
         let due_since = self.snapshots.due_since.take().unwrap_or(now);
-        let is_log_too_large = is_snapshot_smaller_than_lag || self.is_log_piling_up(applied.0);
+        let is_log_too_large = is_snapshot_smaller_than_lag || self.is_log_piling_up();
         let is_needed = behind > 0 && (self.snapshots.is_wanted || is_log_too_large);
         if !(is_due || is_needed) || self.snapshots.writing.is_some() {
             return None;
@@ -230,17 +231,22 @@ impl Raft {
     }
 
     /// Whether a voter is absent, and the entries that this node keeps for it take so much memory
-    /// that an early snapshot should release them. `applied_bytes` is the size of the entries that
-    /// were applied since the last snapshot.
+    /// that an early snapshot should release them. A log of less than twice its usual size in
+    /// memory is never worth a snapshot.
     ///
-    /// Such a snapshot does not wait for its turn: the log would keep growing meanwhile. The rule
-    /// ends when the voter reconnects, so that it does not cause snapshots during the catch-up.
-    fn is_log_piling_up(&self, applied_bytes: u64) -> bool {
-        let releasable = self.log.bytes_behind(self.snapshots.index).min(applied_bytes);
+    /// Voters still reach the threshold at different times, by their rank. But none waits for its
+    /// turn, because the log would keep growing meanwhile. Once all voters are connected, the rule
+    /// no longer applies, so it does not disturb the catch-up.
+    fn is_log_piling_up(&self) -> bool {
+        let uncovered = self.log.bytes_behind(self.snapshots.index);
+        let releasable = uncovered.saturating_sub(self.unapplied_bytes());
+        let head_start = releasable / 10 * self.snapshot_rank();
         let bytes_min = (self.config.keeping.log_memory_bytes as u64).saturating_mul(2);
+        let threshold = bytes_min.max(self.machine.bytes / PILED_UP_PARTS);
         let is_absent = |voter| voter != self.config.node && !self.is_connected(voter);
-        releasable >= bytes_min.max(self.machine.bytes / PILED_UP_PARTS)
-            && self.free_space == FreeSpace::Free
+        // Waiting until the last snapshot is old gives a slow disk a pause between two snapshots.
+        releasable + head_start >= threshold
+            && self.is_snapshot_old()
             && self.configuration().voters().any(is_absent)
     }
 

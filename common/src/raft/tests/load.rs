@@ -158,52 +158,76 @@ fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
     assert_eq!(cluster.log(2).len(), 52, "the disk has all");
 }
 
-/// The size of the state in [`log_peak_beside_node_3`], and of each entry that is written to it.
-const STATE_BYTES: u64 = 400 * ENTRY_BYTES;
-const ENTRY_BYTES: u64 = (Entry::OVERHEAD + b"command".len()) as u64;
+/// The size of the state in [`write_without_node_3`]: as much as 400 of its entries.
+const STATE_BYTES: u64 = 400 * (Entry::OVERHEAD + b"command".len()) as u64;
 
-/// Writes 900 entries that node 3 does not get, and lets nodes 1 and 2 write each snapshot that they
-/// begin. Returns the largest log that one of them had in memory, and their number of snapshots.
-fn log_peak_beside_node_3(is_connected: bool) -> (u64, u32) {
-    let mut cluster = lagging();
-    if !is_connected {
-        cluster.step(1, Input::PeerDown(NodeId(3)));
-        cluster.step(2, Input::PeerDown(NodeId(3)));
-    }
-    let mut peak = 0;
-    let mut snapshots = 0;
+/// What nodes 1 and 2 did during [`write_without_node_3`].
+#[derive(Default)]
+struct LogUsage {
+    /// The largest log that one of them had in memory.
+    peak_bytes: u64,
+    /// The last entry of each snapshot that they wrote.
+    snapshots: Vec<Index>,
+}
+
+/// Writes 900 entries that node 3 does not get. The other nodes write each snapshot at once.
+fn write_without_node_3(cluster: &mut Cluster) -> LogUsage {
+    let mut usage = LogUsage::default();
     for _ in 0..900 {
-        write(&mut cluster, 1, &[1, 2]);
+        write(cluster, 1, &[1, 2]);
+        cluster.beat_among(1, &[1, 2]);
         for node in [1, 2] {
             let raft = cluster.nodes.get_mut(&node).expect("it is up");
             raft.machine.bytes = STATE_BYTES;
-            // With a snapshot of this size, a voter would wait for seconds until it is its turn.
-            raft.machine.saved_bytes = 512 * 1024 * 1024;
-            // In reality, an entry's overhead is small beside its command.
-            raft.snapshots.applied_bytes += Entry::OVERHEAD as u64;
-            peak = peak.max(raft.log.bytes());
+            raft.machine.saved_bytes = STATE_BYTES;
+            usage.peak_bytes = usage.peak_bytes.max(raft.log.bytes());
             if let Some((last, _)) = raft.begin_snapshot(cluster.now) {
-                snapshots += 1;
+                usage.snapshots.push(last.index);
                 cluster.step(node, Input::SnapshotWritten(last.index.0));
             }
-            let raft = cluster.raft(node);
-            assert!(raft.log.base().index <= raft.snapshots.index, "node 3 needs no new snapshot");
         }
     }
-    (peak, snapshots)
+    usage
+}
+
+fn with_node_3_down() -> Cluster {
+    let mut cluster = lagging();
+    cluster.step(1, Input::PeerDown(NodeId(3)));
+    cluster.step(2, Input::PeerDown(NodeId(3)));
+    cluster
 }
 
 #[test]
 fn the_log_for_an_absent_voter_stays_a_fraction_of_the_state() {
-    let (peak, snapshots) = log_peak_beside_node_3(false);
-    assert!(peak <= STATE_BYTES / 2, "{peak} bytes");
-    assert!(snapshots <= 2 * 8, "{snapshots} snapshots");
+    let usage = write_without_node_3(&mut with_node_3_down());
+    assert!(usage.peak_bytes <= STATE_BYTES / 5 * 2, "{} bytes", usage.peak_bytes);
+    assert!(usage.snapshots.len() <= 2 * 8, "{:?}", usage.snapshots);
+    assert_ne!(usage.snapshots[0], usage.snapshots[1], "the nodes write at different times");
 }
 
 #[test]
 fn a_connected_voter_that_lags_causes_no_early_snapshot() {
-    let (_, snapshots) = log_peak_beside_node_3(true);
-    assert_eq!(snapshots, 0);
+    assert_eq!(write_without_node_3(&mut lagging()).snapshots, []);
+}
+
+#[test]
+fn after_early_snapshots_a_new_leader_without_disk_space_still_has_one_to_send() {
+    let mut cluster = with_node_3_down();
+    write_without_node_3(&mut cluster);
+    cluster.restart(1);
+    cluster.elect_among(2, &[1, 2]);
+    cluster.nodes.get_mut(&2).expect("it is up").free_space = crate::storage::FreeSpace::Tight;
+    cluster.tasks.clear();
+    cluster.restart(3);
+    for _ in 0..3 {
+        cluster.beat(2);
+    }
+    let is_transfer = |(node, task): &&(u64, Task<_>)| {
+        *node == 2 && matches!(task, Task::SendSnapshot(NodeId(3)))
+    };
+    assert_eq!(cluster.tasks.iter().filter(is_transfer).count(), 1);
+    let leader = cluster.raft(2);
+    assert!(leader.log.base().index <= leader.snapshots.index, "the log continues the snapshot");
 }
 
 #[test]
