@@ -144,7 +144,8 @@ mode=raft
 }
 
 @test "the word for a task in a long page shows only its steps" {
-    for pair in 'rotate=ADDING AND ROTATING' move=MOVING 'credentials=A PASSWORD' 'who=FINDING OUT'; do
+    for pair in 'rotate=ADDING AND ROTATING' move=MOVING 'credentials=A PASSWORD' 'who=FINDING OUT' \
+        'audit=FINDING OUT' rollback=DOWNGRADING; do
         expect 0 ctl help "${pair%=*}"
         [[ $(sed 1d <<<"$output" | grep -m 1 '^[A-Z]') == "${pair#*=}"* ]]
         [[ $output == *'is the full page.'* ]]

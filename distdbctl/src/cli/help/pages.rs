@@ -119,7 +119,10 @@ fn task_section(word: &str) -> Option<ManualPage> {
         "password" | "passwords" | "secrets" | "credentials" => {
             ("security", "A password for one service")
         }
-        "who" | "blame" | "author" | "changed" => ("security", "Finding out who changed a key"),
+        "who" | "blame" | "author" | "changed" | "audit" => {
+            ("security", "Finding out who changed a key")
+        }
+        "rollback" => ("upgrading", "Downgrading"),
         _ => return None,
     };
     let mut section = page(topic)?;
@@ -145,8 +148,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
-        "upgrades" | "downgrade" | "rollback" => "upgrading",
-        "permission" | "permissions" | "audit" | "auditing" => "security",
+        "upgrades" | "downgrade" => "upgrading",
+        "permission" | "permissions" | "auditing" => "security",
         "signals" | "stopping" => "processes",
         "maintenance" => "dns",
         "duration" | "durations" | "size" | "sizes" => "values",

@@ -34,7 +34,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
     and can join again; to rotate it, run distdbctl secret add NEW and distdbctl secret remove \
-    OLD (see distdbctl help cluster)";
+    OLD (distdbctl help rotate has all steps)";
 
 const TWO_SEATS_WARNING: &str =
     "two voters tolerate no failure: the cluster stops if either does; use 3 or 5";
