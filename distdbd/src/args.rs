@@ -178,7 +178,7 @@ pub(crate) struct DaemonArgs {
 
     /// Write a snapshot after this many log entries, or after 32 MiB of log. With more than 16 MiB
     /// of data, wait until the log is as large as the data, or has 16 times as many entries.
-    /// While a voter is down, snapshots come earlier
+    /// While a voter is down, snapshots can come earlier
     #[arg(long, env = "DISTDB_SNAPSHOT_EVERY", value_name = "N", default_value = "100000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_every: u64,
 

@@ -231,12 +231,13 @@ impl Raft {
     }
 
     /// Whether a voter is absent, and the entries that this node keeps for it take so much memory
-    /// that an early snapshot should release them. A log of less than twice its usual size in
-    /// memory is never worth a snapshot.
+    /// that an early snapshot should release them. Only applied entries that no snapshot covers yet
+    /// count. The threshold is a fraction of the state's size, but at least twice the log's usual
+    /// size in memory.
     ///
-    /// Voters still reach the threshold at different times, by their rank. But none waits for its
-    /// turn, because the log would keep growing meanwhile. Once all voters are connected, the rule
-    /// no longer applies, so it does not disturb the catch-up.
+    /// Voters reach the threshold at different times, by their rank. But none waits for its turn,
+    /// because the log would keep growing meanwhile. Once all voters are connected, the rule no
+    /// longer applies, so it does not disturb the catch-up.
     fn is_log_piling_up(&self) -> bool {
         let uncovered = self.log.bytes_behind(self.snapshots.index);
         let releasable = uncovered.saturating_sub(self.unapplied_bytes());
