@@ -40,8 +40,8 @@ END
     readme_example Recipes 1 >recipes
     inside "export DISTDB_NODE=node1; exec >recipes.log 2>&1 3>&-; $(<recipes)"
     eventually inside 'grep -q 192.0.2.1 app.conf && grep -q item work.log'
-    inside 'distdbctl backup verify nightly.backup'
-    expect 4 inside 'distdbctl --node node2 once nightly --per 1d -- true'
+    inside 'grep -q "sending the daily report" recipes.log'
+    expect 4 inside 'distdbctl --node node2 once report --per 1d -- true'
 }
 
 @test "a member of the group may use the socket, but not read the tokens" {
