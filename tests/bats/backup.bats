@@ -121,8 +121,8 @@ follow() {
     expect 4 ctl backup --follow follow
     for round in 1 2 3 4 5 6; do
         seq -f "put key%.0f $round" "$round" 9 | ctl batch >/dev/null
-        ctl delete "key$round" >/dev/null
-        of node1 status revision >>revisions
+        # After its crash, node1 is a follower, whose status may lag behind a write's reply.
+        ctl delete "key$round" -o json | scalar revision >>revisions
         ctl incr hits/k >/dev/null
         case $round in
             2) kill -KILL "$helper" && { wait "$helper" || true; } ;;
