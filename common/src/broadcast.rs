@@ -150,8 +150,8 @@ pub(crate) struct BroadcastReplica {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BroadcastTimer {
-    /// A starting node stops waiting for the members that have not connected. It may now fetch the
-    /// keys from a peer without them.
+    /// Ends a starting node's wait for all members to connect. The node may then fetch the keys
+    /// from a connected peer, although some members are still absent.
     MemberWait,
     /// A node that is fetching a peer's keys, at startup or for a repair, repeats its request for a
     /// chunk, or polls that peer.

@@ -68,8 +68,8 @@ pub enum Doubt {
     Clock(ClockSetBack),
 }
 
-/// Finds the restore point (*stop*) for a requested revision or time. The caller passes all stops
-/// of a backup to `add`, in order.
+/// Finds the point in a backup that matches a requested revision or time. The caller passes each
+/// point to which the backup can be restored (a *stop*) to `add`, in order.
 #[derive(Debug, Clone)]
 pub(super) struct RestorePointSearch {
     until: Moment,

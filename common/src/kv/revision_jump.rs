@@ -102,9 +102,9 @@ pub fn index_from(least: u64, unix_us: u64) -> u64 {
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }
 }
 
-/// A range of revisions in which no key changed, used to detect revisions that a restore has
-/// skipped. `revision` is the one in question; `previous` and `next` are the nearest revisions with
-/// changes.
+/// A `revision`, with the nearest revisions before and after it in which a key changed. Restoring a
+/// backup makes the revision counter jump, so a long distance between `previous` and `next`
+/// suggests that a restore has skipped `revision`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnchangedRun {
     pub(super) previous: u64,

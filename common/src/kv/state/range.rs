@@ -19,8 +19,9 @@ impl State {
         self.walk(span, revision, None, false)
     }
 
-    /// Like [`Self::within`], but in either direction. Ascending, it starts at the key `from`;
-    /// descending, it starts below `from`.
+    /// Iterates over the keys in `span` as they were at `revision`, or as they are now if that is
+    /// `None`. An ascending iteration starts at the key `from`, and a descending one at the last
+    /// key before `from`.
     pub(super) fn walk<'a>(
         &'a self,
         span: &'a Span,

@@ -160,8 +160,8 @@ pub enum Basis {
     /// The write updates a counter, and replaces only the version that holds the sum of this node's
     /// own increments.
     Share,
-    /// The write replaces versions that its operation has selected, such as the equal elements of a
-    /// set.
+    /// The write replaces only some versions of the key. For example, a set stores each element as
+    /// a version, so removing an element replaces only the versions with that value.
     Some,
 }
 

@@ -309,8 +309,9 @@ impl Raft {
             FedOutcome::Committed | FedOutcome::Contradiction => {}
         }
         if self.configuration().is_voter(self.config.node) {
-            // These entries have promoted this node. It drops its feeder itself, because the leader
-            // sends no `FeedFrom` to voters.
+            // The new entries have promoted this observer to a voter, so it must stop fetching the
+            // log from its feeder. No message will say so: the leader assigns feeders only to
+            // observers.
             self.set_feeder(now, None, effects);
         }
         let has_advanced = self.commit_index > before;

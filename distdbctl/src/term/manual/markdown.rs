@@ -68,8 +68,8 @@ fn row(header: &str, line: &str) -> (String, String) {
     (cells[0].to_owned(), text.join(" "))
 }
 
-/// Splits a line at its inline markup. Each piece has a flag for whether it is shown in bold, as
-/// code, strong text and links are.
+/// Splits a line of Markdown at its inline markup, into pairs of `(text, is_bold)`. Inline code,
+/// strong text and links are all shown in bold.
 pub(crate) fn spans(mut text: &str) -> Vec<(&str, bool)> {
     let mut spans = Vec::new();
     while let Some(at) = text.find(['`', '*', '[']) {

@@ -20,8 +20,8 @@ use crate::term::output::CliOutputStreams;
 /// What a watch yields: changes, or a progress notification.
 #[derive(Debug)]
 pub(super) enum WatchStreamItem {
-    /// All changes of one revision, or part of a very large one. With these, the stream is complete
-    /// up to `revision`.
+    /// The changes of one revision; a very large revision is split over several items. Once these
+    /// events are delivered, the watch has delivered every change up to `revision`.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
     /// Everything up to this revision was delivered.
     Progress(u64),
