@@ -431,7 +431,10 @@ impl Raft {
             } else {
                 self.config.heartbeat_interval
             };
-            self.timers.set_first(RaftTimer::Heartbeat, now.next_beat(interval));
+            // When a voter begins to stop, even the pending heartbeat must come earlier. The leader
+            // polls the observers only at heartbeats, and needs their answers to choose one that
+            // it can promote.
+            self.timers.set_by(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }
 

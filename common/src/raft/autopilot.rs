@@ -46,7 +46,8 @@
 //!    healthy observer that has stored it is promoted. If there is none, the successor is promoted
 //!    anyway, even if it is stopping. If the successor has failed, or a new leader does not know
 //!    which member it was, the demoted voter gets the seat back. That costs nothing: three voters
-//!    need no larger majority than two, and the third may return.
+//!    need no larger majority than two, and the third may return. If a stop needs the seat (rule
+//!    2), any running observer that has stored the demotion is preferred to both, healthy or not.
 //! 6. **Reservations.** If a voter was removed so that a new node with the same name can replace
 //!    it, its seat is kept for that name, unless a stop needs the seat (rule 2).
 //! 7. **Removal.** A non-voter that has been down for its `--forget-after` is removed.

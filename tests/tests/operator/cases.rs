@@ -150,6 +150,60 @@ fn an_observer_whose_disk_hangs_just_after_its_trial_does_not_get_the_seat() {
     assert!(run.takes_write(), "writes have stopped");
 }
 
+/// The leader learns what an observer has stored only by polling it at a heartbeat. If it waited
+/// for the next regular heartbeat, the sound observer would seem as slow as the one that hangs.
+#[test]
+fn a_stop_finds_the_sound_observer_however_long_the_heartbeat_interval() {
+    const HEARTBEAT: usize = 10;
+    for phase in 0..HEARTBEAT {
+        println!("phase {phase}");
+        let pace =
+            HeartbeatTiming { heartbeat_interval: beats(HEARTBEAT), election_timeout: beats(50) };
+        let seating = Seating { seats: 3, seat_after: beats(NEVER) };
+        let fleet = Fleet::at_pace(1, seating, 1_000, 0, pace);
+        let profiles = ["a", "b", "c"].map(|zone| profile(Some(zone), false));
+        let mut run = OperatedFleet::install(fleet, 3, NEVER, profiles.to_vec());
+        run.await_health();
+        run.join(profile(Some("c"), false));
+        run.join(profile(Some("a"), false));
+        run.await_health();
+        run.pass(3 * HEARTBEAT + phase);
+        assert_eq!(run.voters(), [0, 1, 2]);
+        run.write();
+        run.pass(2 * HEARTBEAT);
+        run.inject(2, FaultKind::Crash, false);
+        run.inject(3, FaultKind::HungDisk, false);
+        run.switch_off(&BTreeSet::from([1]), StopKind::Clean);
+        assert!(run.takes_write(), "writes have stopped");
+    }
+}
+
+/// The other observer is no healthy choice, but unlike the successor it stores the demotion. After
+/// the stop, the majority needs whichever of the two was promoted.
+#[test]
+fn a_stop_prefers_any_observer_that_stores_entries_to_a_successor_that_hangs() {
+    let flaws = [FaultKind::Cut { other: 1, is_silent: false }, FaultKind::Crash];
+    for flaw in flaws {
+        println!("the other observer has had {flaw:?}");
+        let mut run = healthy(3, NEVER, &["a", "b", "c"]);
+        run.join(profile(Some("c"), false));
+        run.join(profile(Some("a"), false));
+        run.await_rest();
+        run.inject(4, flaw, false);
+        run.pass(4);
+        if flaw == FaultKind::Crash {
+            run.repair_machine(4);
+            run.pass(4);
+        }
+        run.inject(2, FaultKind::Crash, false);
+        run.write();
+        run.pass(2);
+        run.inject(3, FaultKind::HungDisk, false);
+        run.switch_off(&BTreeSet::from([1]), StopKind::Clean);
+        assert!(run.takes_write(), "writes have stopped");
+    }
+}
+
 /// A slow disk does not explain a lost link.
 #[test]
 fn a_voter_that_flaps_loses_its_vote_although_all_disks_are_slow() {

@@ -56,7 +56,7 @@ pub(in crate::raft) enum Pending<'a> {
 pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
     facts.assert_invariants();
     let is_urgent = must_replace_stopping(facts);
-    let fallback = fallback_for_vacancy(facts);
+    let fallback = fallback_for_vacancy(facts, is_urgent);
     let delays_stops = is_urgent || fallback.is_some();
     let (basis, reserved) =
         if is_urgent { (Basis::Present, 0) } else { (Basis::Incumbency, reserved_seats(facts)) };
@@ -106,10 +106,21 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
 /// healthy one is available (autopilot rule 5). It prefers the planned successor, and then the
 /// demoted voter, even if they are unhealthy. Returns `None` if no voter is missing, if there is no
 /// observer, or if no majority would be up after the promotion.
-fn fallback_for_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
+///
+/// `is_urgent` means that a voter is stopping, and the majority will then need the new voter. In
+/// that case, a running observer that has stored the demotion comes first, because a successor that
+/// has not stored it may hang.
+fn fallback_for_vacancy<'f, 'a>(
+    facts: &'f Facts<'a>,
+    is_urgent: bool,
+) -> Option<&'f MemberStatus<'a>> {
     let vacancy = facts.vacancy?;
     let fallback = facts.spares().min_by_key(|spare| {
-        (Some(spare.node) != vacancy.successor, spare.node != vacancy.demoted, spare.condition)
+        let stores_entries = spare.has_passed_trial && spare.condition < Condition::Full;
+        let can_relieve_stop = is_urgent && stores_entries;
+        let is_successor = Some(spare.node) == vacancy.successor;
+        let was_demoted = spare.node == vacancy.demoted;
+        (!can_relieve_stop, !is_successor, !was_demoted, spare.condition)
     })?;
     is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
