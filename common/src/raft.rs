@@ -431,9 +431,8 @@ impl Raft {
             } else {
                 self.config.heartbeat_interval
             };
-            // When a voter begins to stop, even the pending heartbeat must come earlier. The leader
-            // polls the observers only at heartbeats, and needs their answers to choose one that
-            // it can promote.
+            // While a stop waits for a vote to move, even the pending heartbeat must come earlier,
+            // because the leader needs a heartbeat to learn what the observers have stored.
             self.timers.set_by(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }

@@ -47,7 +47,8 @@
 //!    anyway, even if it is stopping. If the successor has failed, or a new leader does not know
 //!    which member it was, the demoted voter gets the seat back. That costs nothing: three voters
 //!    need no larger majority than two, and the third may return. If a stop needs the seat (rule
-//!    2), any running observer that has stored the demotion is preferred to both, healthy or not.
+//!    2), an observer that is impaired or on probation comes before the successor and the demoted
+//!    voter, provided that the leader who demoted that voter knows that it has stored the demotion.
 //! 6. **Reservations.** If a voter was removed so that a new node with the same name can replace
 //!    it, its seat is kept for that name, unless a stop needs the seat (rule 2).
 //! 7. **Removal.** A non-voter that has been down for its `--forget-after` is removed.
@@ -65,6 +66,8 @@
 //! - Once the leader has confirmed the stop of a voter of release 0.6.0, that voter never offers to
 //!   keep running. If another voter fails during the stop, no vote moves, and writes need one of
 //!   the two back.
+//! - The leader does not wait for an impaired observer, or one on probation, to store the demotion.
+//!   If such a successor hangs just after its trial, it may still be promoted.
 //! - A slow disk does not weaken a voter's claim. An impaired observer that had to be promoted
 //!   keeps its vote when a sound member returns.
 

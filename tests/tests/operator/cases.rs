@@ -181,7 +181,7 @@ fn a_stop_finds_the_sound_observer_however_long_the_heartbeat_interval() {
 /// The other observer is no healthy choice, but unlike the successor it stores the demotion. After
 /// the stop, the majority needs whichever of the two was promoted.
 #[test]
-fn a_stop_prefers_any_observer_that_stores_entries_to_a_successor_that_hangs() {
+fn a_stop_prefers_a_flawed_observer_that_stores_entries_to_a_successor_that_hangs() {
     let flaws = [FaultKind::Cut { other: 1, is_silent: false }, FaultKind::Crash];
     for flaw in flaws {
         println!("the other observer has had {flaw:?}");

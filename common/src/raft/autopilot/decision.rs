@@ -107,21 +107,22 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
 /// demoted voter, even if they are unhealthy. Returns `None` if no voter is missing, if there is no
 /// observer, or if no majority would be up after the promotion.
 ///
-/// `is_urgent` means that a voter is stopping, and the majority will then need the new voter. In
-/// that case, a running observer that has stored the demotion comes first, because a successor that
-/// has not stored it may hang.
+/// `is_urgent` is the result of [`must_replace_stopping`]: a voter is stopping, and the majority
+/// will then need the new voter. In that case, a candidate that has stored the demotion comes
+/// first, because a successor that has not stored it may hang.
 fn fallback_for_vacancy<'f, 'a>(
     facts: &'f Facts<'a>,
     is_urgent: bool,
 ) -> Option<&'f MemberStatus<'a>> {
     let vacancy = facts.vacancy?;
-    let fallback = facts.spares().min_by_key(|spare| {
-        let stores_entries = spare.has_passed_trial && spare.condition < Condition::Full;
-        let can_relieve_stop = is_urgent && stores_entries;
-        let is_successor = Some(spare.node) == vacancy.successor;
-        let was_demoted = spare.node == vacancy.demoted;
-        (!can_relieve_stop, !is_successor, !was_demoted, spare.condition)
-    })?;
+    let tested = candidates(facts, Basis::Present).filter(|spare| spare.has_passed_trial);
+    let best_tested = tested.min_by_key(|spare| {
+        (claim(facts, spare, Basis::Present), Some(spare.node) != vacancy.successor)
+    });
+    let planned = facts.spares().min_by_key(|spare| {
+        (Some(spare.node) != vacancy.successor, spare.node != vacancy.demoted, spare.condition)
+    });
+    let fallback = best_tested.filter(|_| is_urgent).or(planned)?;
     is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
 

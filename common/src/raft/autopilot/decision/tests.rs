@@ -173,17 +173,18 @@ fn a_vacancy_goes_to_a_sound_observer_or_the_successor_or_back_to_the_demoted_vo
 
 #[test]
 fn during_a_stop_a_vacancy_goes_to_an_observer_that_has_stored_the_demotion() {
-    for condition in [Condition::Impaired, Condition::CatchingUp] {
-        let mut facts = sound(&["a", "b", "c", "c", "a"], 2);
-        facts.vacancy = Some(Vacancy { demoted: NodeId(2), successor: Some(NodeId(3)) });
-        facts.members[2].condition = Condition::Down;
-        facts.members[3].condition = Condition::Impaired;
-        facts.members[3].has_passed_trial = false;
-        facts.members[4].condition = condition;
-        assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
-        facts.members[1].condition = Condition::Stopping;
-        assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(4))));
-    }
+    let mut facts = sound(&["a", "b", "c", "c", "a"], 2);
+    facts.vacancy = Some(Vacancy { demoted: NodeId(2), successor: Some(NodeId(3)) });
+    facts.members[2].condition = Condition::Down;
+    facts.members[3].condition = Condition::Impaired;
+    facts.members[3].has_passed_trial = false;
+    facts.members[4].condition = Condition::Impaired;
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
+    facts.members[1].condition = Condition::Stopping;
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(4))));
+    // A node reports this condition to refuse a vote until its `--observer` is recorded.
+    facts.members[4].condition = Condition::CatchingUp;
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
 }
 
 /// Four voters need a larger majority than three.
