@@ -287,10 +287,12 @@ files_of() {
 
 @test "O4: what waits is told that the daemon ends" {
     start_single
-    sockets() { find "/proc/${pids[node1]}/fd" -lname 'socket:*' | wc -l; }
+    # Sockets are compared by inode, not counted, because the connection that checked the daemon's
+    # start may still be open in the first list.
+    sockets() { find "/proc/${pids[node1]}/fd" -lname 'socket:*' -printf '%l\n'; }
     before=$(sockets)
     background "$bin/distdbctl" wait key nope
-    is_connected() { [ "$(sockets)" -gt "$before" ]; }
+    is_connected() { grep -qvxF "$before" <<<"$(sockets)"; }
     eventually is_connected
     kill -TERM "${pids[node1]}"
     reap node1
