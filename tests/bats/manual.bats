@@ -152,6 +152,10 @@ mode=raft
     done
 }
 
+@test "help changelog prints the changelog, which bare programs have no file for" {
+    ctl help changelog | cmp - "$root/distdbd/CHANGELOG.md"
+}
+
 @test "distdbctl without a command fits on a screen of 24 lines" {
     expect 2 env NO_COLOR=1 script -qec "stty cols 80 rows 24; $bin/distdbctl" /dev/null </dev/null
     # Two lines are left for the command line and the next prompt.

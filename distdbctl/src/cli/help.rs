@@ -15,12 +15,18 @@ use crate::term::exit::CliExitCode;
 use crate::term::manual::render;
 use crate::term::output::{self, CliOutputStreams};
 
+/// What `help changelog` prints. Upgrading begins with reading the changelog, so the program
+/// carries a copy: `cargo install` and the container image install no documentation files.
+const CHANGELOG: &str = include_str!("../../../distdbd/CHANGELOG.md");
+
 pub(crate) fn help(
     help: &HelpArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
+    } else if help.topic == ["changelog"] {
+        CHANGELOG.to_owned()
     } else if let Some(topic) = help.topic.first() {
         output::terminal().page(&pages::page(topic).ok_or_else(|| unknown_topic_error(topic))?)
     } else {
