@@ -28,15 +28,16 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-fenced.ndjson"),
 ];
 
-/// Checks that the current types can read the answers recorded from released daemons. The test
-/// fails if an answer type gains a field without a default: the old answers become unreadable or,
-/// in a flattened struct, lose their other fields.
+/// Checks that the current types can read the answers recorded from released daemons. This catches
+/// a new field without a default, which old answers lack. Such a field makes parsing fail or,
+/// inside a `#[serde(flatten)]` struct, silently drops that struct's other fields.
 #[test]
 fn recorded_answers_are_read_without_loss() {
     for (request, answer) in recorded() {
         let mut read = read(&request, &answer);
-        // In `history` answers, version 0.1 names a change's author only by `uid`. The current
-        // author type `By` needs more, so parsing drops the `uid`. Copy it back before comparing.
+        // Allow one known loss. Version 0.1 gave only a `uid` as the author of each version in a
+        // `history` answer. That is too little for the current author type, so parsing drops it.
+        // Copy the `uid` back, so that the comparison below passes.
         let versions = read.pointer_mut("/result/versions").and_then(Value::as_array_mut);
         for (at, version) in versions.into_iter().flatten().enumerate() {
             version["uid"] = answer["result"]["versions"][at]["uid"].clone();
@@ -67,8 +68,8 @@ fn recorded_requests_are_accepted() {
 fn each_operation_has_a_recorded_result() {
     let results = recorded().filter(|(_, answer)| answer["ok"] == true);
     let mut seen: BTreeSet<_> = results.map(|(request, _)| request["op"].to_string()).collect();
-    // Exempt `member_promote`, which is hard to record: it succeeds only while a learner catches
-    // up. Its result type is covered anyway, because `member_remove` has the same one.
+    // Don't require a recorded answer for `member_promote`. It succeeds only while a learner is
+    // catching up, which is hard to record. `member_remove` covers the same result type.
     seen.insert(r#""member_promote""#.to_owned());
     let missing: Vec<_> =
         OPERATION_NAMES.iter().filter(|op| !seen.contains(&format!("{op:?}"))).collect();

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use crate::key::Key;
 
-/// What `wait` waits for, as seen by this node.
+/// A condition that the `wait` operation blocks on. It is evaluated on the node that receives the
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// `leader`: a leader is known.
@@ -18,8 +19,8 @@ pub enum Condition {
     Revision(u64),
     /// `key KEY`: the key exists.
     Key(Key),
-    /// `stopping`: the daemon was asked to stop. The daemon then keeps serving for a short time, or
-    /// until the waiting client disconnects.
+    /// `stopping`: the daemon was asked to stop. It keeps serving until the notified clients have
+    /// disconnected, but only for a short time.
     Stopping,
 }
 

@@ -24,13 +24,14 @@ pub const FEATURE: &str = "etcd_auth";
 /// The name of the role that allows everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
 
-/// The etcd user that the etcd gateway has authenticated for a client. The default is the anonymous
-/// user.
+/// The identity of an etcd client, as authenticated by the gateway that serves etcd's API. The
+/// default is the anonymous user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EtcdUser {
     pub name: SmolStr,
-    /// Identifies the password with which the client obtained its login token, so that the token
-    /// stops working when the password changes. `None` if the client sent no token.
+    /// Identifies the password that the client logged in with. Once the user's password changes,
+    /// this no longer matches, so older login tokens stop working. `None` if the client sent no
+    /// token.
     pub credential: Option<u64>,
 }
 
@@ -74,7 +75,8 @@ pub enum AuthQuestion {
     Roles,
     User(String),
     Role(String),
-    /// Asks for the salt and cost with which this user's password is hashed.
+    /// Asks for the bcrypt salt and cost of this user's password. The etcd gateway needs them to
+    /// hash the password that a client logs in with.
     Salt(String),
     Login {
         user: String,
@@ -97,7 +99,8 @@ impl JsonField for AuthQuestion {
     }
 }
 
-/// The answer to `etcd_auth`. Optional fields are present only if the query asked for them.
+/// The answer to `etcd_auth`, which reads etcd's users and roles or checks a login. Optional fields
+/// are present only if the query asked for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthFacts {
     pub enabled: bool,
@@ -108,10 +111,12 @@ pub struct AuthFacts {
     pub names: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<EtcdPermission>,
-    /// The start of the user's bcrypt hash (version, cost and salt), if the user has a password.
+    /// For a `salt` query: the start of the user's bcrypt hash (version, cost and salt). Absent if
+    /// the user has no password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub salt: Option<String>,
-    /// For a `login` query, or a `token` query with a valid token: the token and its user.
+    /// The login token and the user it belongs to. Present after a `login` query, and after a
+    /// `token` query whose token is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<EtcdLogin>,
 }
@@ -120,10 +125,11 @@ pub struct AuthFacts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdLogin {
     pub token: String,
-    /// The user's name. The gateway sends it as `etcd_user` in its requests for this client.
+    /// The name of the etcd user who logged in. The etcd gateway sends it as `etcd_user` in each
+    /// request that it makes for that user.
     pub user: String,
-    /// Identifies the user's password. The gateway sends it as `etcd_credential` in its requests
-    /// for this client.
+    /// Identifies the password used for this login. The etcd gateway sends it as `etcd_credential`,
+    /// so that the user's requests are refused once the password changes.
     pub credential: u64,
     /// The time since the login that issued the token, in milliseconds.
     pub age_ms: u64,

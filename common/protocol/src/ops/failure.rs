@@ -16,9 +16,9 @@ use crate::time::Time;
 #[doc(hidden)]
 pub const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
-/// Returns the failure for a write that found the disk full. `lacking` is how long the disk has
-/// been full. Below [`SNAPSHOT_TIME`], the shortage may be temporary, so the code is `overloaded`.
-/// After that, the code is `quota`.
+/// Returns the failure for a write that found the disk full; `lacking` is how long it has been
+/// full. A snapshot can fill the disk briefly, so the code is `overloaded` (retry soon) at first.
+/// It becomes `quota` once `lacking` reaches [`SNAPSHOT_TIME`].
 #[doc(hidden)]
 pub fn disk_full(message: String, lacking: Duration) -> Failure {
     if lacking < SNAPSHOT_TIME {
@@ -32,8 +32,8 @@ pub fn disk_full(message: String, lacking: Duration) -> Failure {
 /// Tracks how long writes have been refused because the disk is full. It holds the times of the
 /// first and the latest refusal since a write was last accepted.
 ///
-/// The disk's status can't provide this duration: a disk that keeps refusing a large write still
-/// counts as writable if smaller writes fit.
+/// This is tracked separately from the disk's own "full" status. That status stays clear while
+/// small writes fit, even if a large write is refused again and again.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct DiskFullPeriod(Option<(Time, Time)>);
@@ -57,13 +57,14 @@ impl DiskFullPeriod {
 pub enum ErrorCode {
     /// The key, lease or other object that the request names does not exist.
     NotFound,
-    /// The condition was false; nothing changed.
+    /// A condition of the request, such as `if_absent`, was false; nothing changed.
     ConditionFailed,
     /// The resource, such as a lock, is held by another client.
     Busy,
     /// The key has concurrent values in causal mode, which a client has to resolve.
     Conflict,
-    /// The lease ended while the request relied on it.
+    /// A lease that the request needs has expired or was revoked, for example while waiting for a
+    /// lock.
     LeaseLost,
     /// The requested history is no longer kept.
     Compacted,
@@ -103,7 +104,7 @@ pub enum ErrorCode {
     SlowConsumer,
     /// This node does not know the operation.
     UnknownOp,
-    /// The request needs another protocol or cluster version.
+    /// The request needs a different version of the client protocol, or a newer cluster version.
     Version,
     /// Permission denied.
     Denied,
@@ -157,7 +158,8 @@ impl fmt::Display for ErrorCode {
 pub enum Applied {
     /// The request certainly had no effect.
     No,
-    /// The write took effect, but fewer nodes acknowledged it than the client asked for.
+    /// The write took effect despite the error: it only failed to reach as many nodes as the client
+    /// asked for with `acks`.
     Yes,
     /// The request may have taken effect, or may still do so.
     Unknown,
@@ -175,8 +177,8 @@ pub struct Failure {
     /// If a write in causal mode got too few acknowledgements: the nodes that have stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
-    /// If a write in causal mode took effect despite the error: the `context` for the client's next
-    /// request, which includes this write.
+    /// Set if a write in causal mode took effect despite the error. Send it as `context` in the
+    /// next request, so that the request sees this write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
     /// With the error code `compacted`: the oldest revision that the history still has.
@@ -192,9 +194,9 @@ pub struct Failure {
     pub hint: Option<Box<str>>,
 }
 
-/// The form in which a [`Failure`] is deserialized. It accepts unknown values of `code` and
-/// `applied`, so that a failure from a later version still yields its message, and whether the
-/// write took effect.
+/// A lenient form of [`Failure`], used for deserializing. A newer node may send a `code` or
+/// `applied` value that this version does not know. Accepting it keeps the rest of the failure
+/// readable, such as its message.
 #[derive(Deserialize)]
 struct ReceivedFailure {
     code: KnownOrUnknown<ErrorCode>,
@@ -228,7 +230,8 @@ impl Failure {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
         if message.len() > MESSAGE_BYTES_MAX {
-            // A message may quote the client's input, which can be as long as a whole line.
+            // Truncate, because an error message may quote the client's input, which can be as long
+            // as a whole request.
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
             message.push('…');
         }

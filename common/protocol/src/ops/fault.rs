@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// The names of the affected peers; empty for all peers.
+    /// The names of the peers whose links get the fault; empty means all peers.
     pub peers: Vec<String>,
     pub direction: Direction,
 }

@@ -11,11 +11,11 @@ request_struct! {
     /// the number of keys in ranges.
     #[non_exhaustive]
     FencedTransaction(transaction: Transaction) {
-        /// The fencing token that the client got with a lock. If the lock has had a later holder,
-        /// the transaction fails, and runs neither branch.
+        /// The fencing token that the client got when it acquired a lock. If the lock has since
+        /// passed to another holder, the transaction fails without running `then` or `else`.
         fence: Option<u64> = None,
-        /// Conditions on the number of keys in a range. They are checked before the conditions in
-        /// `if`.
+        /// Conditions that each require a range to hold an exact number of keys. They are checked
+        /// before the transaction's other conditions (`if`).
         counts: Vec<KeyCount> = Vec::new(),
     }
 }
@@ -27,8 +27,8 @@ request_struct! {
 }
 
 impl FencedTransaction {
-    /// Checks that `counts` does not have too many conditions, and validates the transaction with
-    /// [`Transaction::check`].
+    /// Validates the request: limits the number of key-count conditions (`counts`), then checks the
+    /// inner transaction with [`Transaction::check`].
     ///
     /// # Errors
     ///

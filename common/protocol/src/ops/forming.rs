@@ -13,7 +13,8 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     Init() {
-        /// Creates the cluster even if some seeds are unreachable.
+        /// Creates the cluster even if some seeds (the nodes that this one is configured to join)
+        /// are unreachable.
         force: bool = false,
     }
 }
@@ -63,8 +64,8 @@ impl Secrets {
         self.add.is_some() || self.remove.is_some()
     }
 
-    /// Returns the SHA-256 hash of the cluster secret to add. Returns `None` if the field `add` is
-    /// missing or is not 64 hexadecimal digits.
+    /// Decodes the request's `add` field: the SHA-256 hash of a new secret for joining the cluster.
+    /// Returns `None` if the field is missing or is not 64 hexadecimal digits.
     #[doc(hidden)]
     pub fn added(&self) -> Option<Verifier> {
         let digits = self.add.as_ref()?.chars().map(|digit| u8::try_from(digit.to_digit(16)?).ok());

@@ -35,12 +35,13 @@ pub const HEAD_BYTES: usize = 1 + LENGTH_BYTES;
 const MARK: u8 = 0xfb;
 const LENGTH_BYTES: usize = 4;
 
-/// The minimum length of a value that becomes an attachment. Shorter values are cheap enough in
-/// JSON.
+/// Values of at least this many bytes are sent as raw bytes after the message's JSON (as
+/// "attachments"). Shorter values are cheap enough to encode inside the JSON.
 const ATTACHED_BYTES_MIN: usize = 512;
 
-/// The maximum number of attachments (values sent as raw bytes) in a frame. A limit is needed
-/// because even an empty attachment takes memory. The longest possible answer stays below it.
+/// The maximum number of attachments (values sent as raw bytes after the JSON) in one message.
+/// Without a limit, a message of many empty attachments would take far more memory than its size.
+/// No valid answer is large enough to reach the limit.
 const ATTACHMENTS_MAX: usize = 16_384;
 
 const _: () = assert!(crate::sizes::ANSWER_BYTES_MAX / ATTACHED_BYTES_MIN < ATTACHMENTS_MAX);
@@ -65,8 +66,9 @@ pub fn is_frame(bytes: &[u8]) -> bool {
     bytes.first() == Some(&MARK)
 }
 
-/// Returns the length of the frame at the start of `bytes`, without its newline. Returns `None` for
-/// a line, or if fewer than [`HEAD_BYTES`] are available.
+/// Reads the header of the binary frame at the start of `bytes`, and returns the frame's total
+/// length without its final newline. Returns `None` if `bytes` is plain JSON instead, or is shorter
+/// than the header ([`HEAD_BYTES`]).
 pub fn length(bytes: &[u8]) -> Option<usize> {
     let length = bytes.strip_prefix(&[MARK])?.first_chunk()?;
     Some(HEAD_BYTES.saturating_add(u32::from_be_bytes(*length) as usize))
@@ -81,8 +83,9 @@ pub fn json_of(message: &[u8]) -> &[u8] {
     message.get(HEAD_BYTES..).and_then(|mut rest| take_part(&mut rest).ok()).unwrap_or_default()
 }
 
-/// Calls `parse` with the JSON of `message`, which is a plain JSON line or a binary frame. When the
-/// JSON refers to a value that is attached to the frame, `parse` gets a copy of that value.
+/// Parses a message by calling `parse` on its JSON. `message` is either plain JSON, or a binary
+/// frame: JSON followed by long values as raw bytes. While `parse` runs, references in the JSON
+/// resolve to copies of those values.
 ///
 /// # Errors
 ///
@@ -95,8 +98,9 @@ pub fn read<'a, T>(message: &'a [u8], parse: impl FnOnce(&'a [u8]) -> T) -> Resu
     }
 }
 
-/// Like [`read`], but attached values share the frame's buffer instead of being copied. Each value
-/// keeps the whole frame in memory, so drop them soon. Afterwards, `message` holds only the JSON.
+/// Parses a message by calling `parse` on its JSON, without copying the raw values that follow the
+/// JSON in a binary frame ([`read`] copies them). Each such value keeps the whole frame in memory,
+/// so drop them soon. Afterwards, `message` holds only the JSON.
 ///
 /// # Errors
 ///
@@ -160,8 +164,8 @@ pub fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 
 /// Turns the JSON in `bytes[start..]` into a frame, by adding the header and the attachments.
 fn wrap_in_frame(bytes: &mut Vec<u8>, start: usize, attachments: &[Bytes]) {
-    // A length that overflows is saturated, which is safe because no reader accepts so long a
-    // frame.
+    // Saturate a length that doesn't fit in `u32`. That is safe, because every reader rejects a
+    // frame of that size.
     let encode = |length: usize| u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let json = bytes.len() - start;
     let attached: usize = attachments.iter().map(|value| LENGTH_BYTES + value.len()).sum();
@@ -191,14 +195,16 @@ pub(super) fn would_attach(bytes: usize) -> bool {
     is_long(bytes) && WRITING.with_borrow(Option::is_some)
 }
 
-/// Attaches a long `value` as raw bytes to the frame that this thread is serializing, and returns
-/// its index among the attachments. Returns `None` if the value is short, or there is no frame.
+/// Moves a long `value` out of the JSON that this thread is serializing, to be sent as raw bytes
+/// after it. Returns the index by which the JSON refers to the value. Returns `None` if the value
+/// must stay in the JSON: it is short, or the message is not a binary frame.
 pub(super) fn attach(value: &Bytes) -> Option<usize> {
     if is_long(value.len()) { attach_all(std::slice::from_ref(value)) } else { None }
 }
 
-/// Attaches all `values` as raw bytes to the frame that this thread is serializing, and returns the
-/// index of the first among the attachments. Returns `None` if there is no frame.
+/// Queues `values` to be sent as raw bytes after the JSON that this thread is serializing. They get
+/// consecutive indexes, and the first is returned. Returns `None` if the message is not a binary
+/// frame, and so can't carry raw bytes.
 pub(super) fn attach_all(values: &[Bytes]) -> Option<usize> {
     WRITING.with_borrow_mut(|all| {
         let all = all.as_mut()?;
@@ -212,17 +218,17 @@ pub(super) fn is_open() -> bool {
     READING.with_borrow(Option::is_some)
 }
 
-/// Takes the attached value with the index `number` out of the frame that this thread is parsing.
-/// Returns `None` if there is no such value, or it was already taken.
+/// Takes raw value number `number` from those that follow the JSON in the binary frame that this
+/// thread is parsing. Returns `None` if there is no such value, or it was already taken.
 pub(super) fn detach(number: u64) -> Option<Bytes> {
     READING.with_borrow_mut(|all| all.as_mut()?.get_mut(usize::try_from(number).ok()?)?.take())
 }
 
 type FrameAttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
-/// Lends a frame's attachments, `list`, to the thread-local `slot` while `run` runs, so that serde
-/// code can reach them. They are moved back even after a panic, so that another client's request
-/// never sees them.
+/// Moves `list`, the raw values of one message, into the thread-local `slot` while `run` runs.
+/// Serde passes no context to fields, so this is how they reach the values. The values are moved
+/// back even after a panic, so that they can't leak into another client's request.
 fn with_attachments<A, T>(
     slot: &'static FrameAttachmentSlot<A>,
     list: &mut Vec<A>,

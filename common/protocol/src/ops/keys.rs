@@ -21,9 +21,9 @@ request_struct! {
         /// reply.
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: the `context` of an earlier reply. The write replaces only the values
-        /// that the client had seen by then. By default, it replaces all of the key's values on the
-        /// node.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The put replaces only those values, and keeps concurrent ones. Without
+        /// it, the put replaces all values that the node has for the key.
         #[serde(skip)]
         context: Option<Context> = None,
         conditions: Conditions = Conditions::default(),
@@ -41,12 +41,12 @@ request_struct! {
     Get(key: Key) {
         #[serde(skip)]
         read: Option<Read> = None,
-        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
-        /// client has seen, which the node must have before it answers.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The node answers only once it has those writes.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// In raft mode, with the read level `session` or `seen`: the revision that the node must
-        /// have applied before it answers.
+        /// In raft mode: the node answers only once it has applied this revision. Used only if
+        /// `read` is `session` or `seen`.
         #[serde(skip)]
         min_revision: Option<u64> = None,
         /// Reads the key as it was at an earlier revision or time.
@@ -60,12 +60,12 @@ request_struct! {
     Delete(selection: Selection) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: the `context` of an earlier reply. Only the values that the client had
-        /// seen by then are deleted.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. Only those values are deleted; concurrent ones are kept.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// The conditions that must hold for the deletion to happen. When deleting a prefix, the
-        /// only allowed condition is a lock's fencing token, `fence`.
+        /// The conditions that must hold for the deletion to happen. A deletion by prefix accepts
+        /// only one of them: `fence`, a lock's fencing token.
         conditions: Conditions = Conditions::default(),
         /// Returns the deleted value. Not allowed when deleting a prefix.
         previous: bool = false,
@@ -90,12 +90,12 @@ request_struct! {
         count_only: bool = false,
         #[serde(skip)]
         read: Option<Read> = None,
-        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
-        /// client has seen, which the node must have before it answers.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The node answers only once it has those writes.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// In raft mode, with the read level `session` or `seen`: the revision that the node must
-        /// have applied before it answers.
+        /// In raft mode: the node answers only once it has applied this revision. Used only if
+        /// `read` is `session` or `seen`.
         #[serde(skip)]
         min_revision: Option<u64> = None,
         /// Reads the keys as they were at an earlier revision or time.
@@ -114,8 +114,8 @@ request_struct! {
         delta: i64 = 1,
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
-        /// client has seen, which the node must have before it answers.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The node answers only once it has those writes.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -126,8 +126,8 @@ request_struct! {
     Element(key: Key, value: Value) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
-        /// client has seen, which the node must have before it answers.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The node answers only once it has those writes.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -139,12 +139,13 @@ request_struct! {
     Conflicts() {
         /// Selects the keys with this prefix; if empty, all keys.
         prefix: String = String::new(),
-        /// The first key of the page.
+        /// The key at which the listing starts. To get the next page, send the previous answer's
+        /// `next`.
         start: Option<String> = None,
         /// The maximum number of keys; 0 means no limit.
         limit: Option<u64> = None,
-        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
-        /// client has seen, which the node must have before it answers.
+        /// In causal mode: the `context` of an earlier reply, which identifies the writes that the
+        /// client has seen. The node answers only once it has those writes.
         #[serde(skip)]
         context: Option<Context> = None,
         #[serde(skip)]
@@ -156,8 +157,8 @@ request_struct! {
 request_struct! {
     /// Replaces the concurrent values (siblings) of a key in causal mode with one value.
     Resolve(key: Key, value: Value) {
-        /// The `context` of an earlier reply. Only the concurrent values that the client had seen
-        /// by then are replaced.
+        /// The `context` of an earlier reply, which identifies the writes that the client has seen.
+        /// Only those of the key's concurrent values are replaced.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -181,7 +182,8 @@ request_struct! {
         prefix: String = String::new(),
         /// The newer revision; default: the latest.
         to: Option<u64> = None,
-        /// The first key of the page.
+        /// The key at which the listing starts. To get the next page, send the previous answer's
+        /// `next`.
         start: Option<String> = None,
         /// The maximum number of keys; 0 means no limit.
         limit: Option<u64> = None,
@@ -192,8 +194,9 @@ request_struct! {
     }
 }
 
-/// How fresh a read must be. In raft mode, the default is linearizable. Broadcast mode ignores this
-/// level: it reads the node's own copy, and reports `local` in the reply's header.
+/// How fresh a read must be. For keys in raft mode, the default is linearizable. For keys in
+/// broadcast mode, the level is ignored: the node reads its own copy, and the reply's header says
+/// `served: local`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Read {
@@ -204,8 +207,9 @@ pub enum Read {
     Session,
     /// The node answers at once from its own copy, which may be out of date.
     Stale,
-    /// Like `session`, the read waits for the request's `min_revision`, but the client asserts that
-    /// it has seen that revision. If the cluster never had it, the read fails at once.
+    /// The read sees at least `min_revision`, a revision that the client has already seen in a
+    /// reply. If even the leader has not reached that revision, the read fails, whereas `session`
+    /// would wait.
     Seen,
 }
 
@@ -257,8 +261,8 @@ pub enum Moment {
     UnixMs(u64),
 }
 
-/// - `revision` (number): In raft mode: reads the state after this revision.
-/// - `at_ms` (number): Reads the state at this time, in Unix milliseconds.
+/// - `revision` (number): In raft mode: reads the keys as they were at this revision.
+/// - `at_ms` (number): Reads the keys as they were at this time, in Unix milliseconds.
 impl JsonField for Moment {
     fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("revision")?, from.take("at_ms")?) {

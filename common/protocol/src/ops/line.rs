@@ -22,7 +22,8 @@ pub struct LineError {
     /// The request's id, if it could be read.
     pub id: Option<Id>,
     pub failure: Failure,
-    /// Whether to close the connection, because the rest of its bytes can't be trusted.
+    /// Whether the server must close the connection after this error. Set if the line is not a JSON
+    /// object or is nested too deeply, so that later input can't be trusted either.
     pub close: bool,
 }
 
@@ -37,8 +38,8 @@ impl Call {
         let closing = |message: &str| {
             Box::new(LineError { id: None, failure: Failure::bad_request(message), close: true })
         };
-        // Check for an object first, because serde's error would quote a line that is one long
-        // string.
+        // Reject anything but a JSON object before serde sees it. If the line were one huge JSON
+        // string, serde would copy all of it into its error.
         let object = Some(line).filter(|line| line.trim_ascii_start().starts_with(b"{"));
         // Validating UTF-8 once for the whole line is faster than letting serde validate each
         // string.
@@ -122,8 +123,8 @@ impl RequestTag {
     }
 }
 
-/// Extracts only the request id from a line that exceeds the limit on the number of JSON values, so
-/// that the error reply can carry the id.
+/// Parses only the request id from `line`. Used when a request has too many JSON values to be
+/// parsed in full, so that the error reply can still carry its id.
 fn id_of(line: &[u8]) -> Option<Id> {
     #[derive(Deserialize)]
     struct RequestIdEnvelope {

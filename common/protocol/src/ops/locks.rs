@@ -32,13 +32,13 @@ request_struct! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseShow {
     pub lease: LeaseId,
-    /// The first key of the page.
+    /// The key at which the listing of the lease's keys starts; `None` for the first page.
     pub start: Option<String>,
 }
 
-/// The prefix that marks `LeaseShow::start` as a base64-encoded key, which may be binary. No text
-/// key begins with this prefix. A separate field would be simpler, but adding one would break
-/// programs that build [`LeaseShow`] with a struct literal.
+/// Marks the string in `LeaseShow::start` as base64, so that it can hold a binary key. No text key
+/// begins with this prefix. A separate field would be simpler, but would break programs that build
+/// [`LeaseShow`] with a struct literal.
 const BYTES_MARK: &str = "\0b64:";
 
 impl LeaseShow {
@@ -47,20 +47,20 @@ impl LeaseShow {
         Self { lease, start: None }
     }
 
-    /// Creates a `lease_show` request that lists the lease's keys from `start` on, including those
-    /// that are not text.
+    /// Creates a `lease_show` request that lists the lease's keys from `start` on, including binary
+    /// (non-text) keys.
     pub fn from_bytes(lease: LeaseId, start: &[u8]) -> Self {
         Self { lease, start: Some(format!("{BYTES_MARK}{}", Base64Key::of(start).b64)) }
     }
 
-    /// Decodes the first key of the requested page, if it was given as base64. Returns `None` if
-    /// `start` is missing or is plain text.
+    /// Returns the key at which the listing starts, if the request gave it as base64 bytes. Returns
+    /// `None` if `start` is missing or is plain text.
     #[doc(hidden)]
     pub fn start_bytes(&self) -> Option<Vec<u8>> {
         Base64Key { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
     }
 
-    /// Returns the request for the page that begins with the key `next`.
+    /// Returns the request for the next page of the lease's keys, which begins with the key `next`.
     #[doc(hidden)]
     pub fn rest(&self, next: &Key) -> Self {
         match self.start_bytes() {
@@ -71,7 +71,7 @@ impl LeaseShow {
 }
 
 /// - `lease` (string): Required.
-/// - `start` (string): The first key of the page.
+/// - `start` (string): The key at which the listing of the lease's keys starts.
 impl FieldGroup for LeaseShow {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let lease = from.require("lease")?;
@@ -100,7 +100,8 @@ request_struct! {
 }
 
 request_struct! {
-    /// Claims a lock, and waits until it is free. An election is a lock whose holder leads.
+    /// Acquires a lock, waiting until it is free. Elections use the same request: the lock's holder
+    /// is the elected leader.
     Lock(name: Key, lease: LeaseId) {
         /// Whether other clients may hold the lock at the same time.
         sharing: Sharing = Sharing::Exclusive,
@@ -120,8 +121,8 @@ request_struct! {
 request_struct! {
     /// Reads who holds a lock, or who leads an election.
     Leader(name: Key) {
-        /// A fencing token from an earlier answer. The request waits until the token of the lock's
-        /// holder differs from it.
+        /// Makes the request wait until the lock's holder changes. Give the holder's fencing token
+        /// from an earlier answer; the reply comes once the current token differs.
         after as "token": Option<u64> = None,
         read: Option<Read> = None,
     }
@@ -158,7 +159,7 @@ impl JsonField for Sharing {
     }
 }
 
-/// Identifies a claim to a lock, by its token or by its lease.
+/// Identifies a client that holds a lock or waits for it, by its fencing token or by its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Claimant {
     /// Identifies the lock's holder or waiter by its fencing token.

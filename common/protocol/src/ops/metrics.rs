@@ -23,7 +23,7 @@ pub struct Activity {
     pub writes: Histogram,
     /// The fraction of the data directory's disk that is free, from 0 to 1.
     pub disk_free: f64,
-    /// The busiest prefixes, with their requests per second.
+    /// The key prefixes that get the most requests, each with its requests per second.
     pub prefixes: Vec<(String, f64)>,
     /// The locks that are held. The list may be truncated; `locks_held` has the total.
     pub locks: Vec<HeldLock>,
@@ -35,7 +35,8 @@ pub struct Activity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldLock {
     pub name: Key,
-    /// The value that the lock's first holder published to describe itself, truncated for display.
+    /// The value that the lock's holder gave to describe itself, truncated for display. For a
+    /// shared lock, that of the first holder.
     pub holder: String,
     pub waiting: usize,
 }

@@ -11,7 +11,8 @@ pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
 use crate::ops::view::{Action, KeyAccess, Keys};
 
-/// Checks the requests of a user whom the access rules restrict.
+/// A user who is subject to the access rules, together with those rules. Its methods check the
+/// user's requests.
 #[derive(Debug, Clone, Copy)]
 pub struct Limited<'a> {
     pub rules: &'a Rules,
@@ -19,7 +20,8 @@ pub struct Limited<'a> {
 }
 
 impl Limited<'_> {
-    /// Checks that the user may make `request`. Returns which keys its answer may show.
+    /// Checks that the user may make `request`. For a request that lists keys, the result says
+    /// which keys the answer may show; for other requests it is unrestricted.
     ///
     /// # Errors
     ///
@@ -38,8 +40,9 @@ impl Limited<'_> {
                     return Ok(visible);
                 }
             }
-            // An empty transaction has no keys to check. Require some right anyway, or any user
-            // could append such transactions to the Raft log.
+            // A transaction's permissions are checked key by key, so an empty one would always
+            // pass. Require read or write permission for some key, or any user could fill the Raft
+            // log with empty transactions.
             Need::Parts if !has(Right::Read) && !has(Right::Write) => {
                 return Err(self.lacks("read or write, which transactions require"));
             }
@@ -58,8 +61,8 @@ impl Limited<'_> {
                 return Err(self.lacks(&format!("admin, which {} requires", request.name())));
             }
         }
-        // In addition to the operation's own permission, check the right to read or write each key
-        // that the request accesses. For a transaction, this covers both branches.
+        // Also check that the user may read or write each key that the request accesses. For a
+        // transaction, this covers both the `then` and the `else` branch.
         view.try_each(|access| self.check_access(access))?;
         Ok(Visible::default())
     }
@@ -89,9 +92,9 @@ impl Limited<'_> {
         if access.reveals { self.require(Right::Read, access.keys) } else { Ok(()) }
     }
 
-    /// Checks that the user may read or write each of `keys`, the keys attached to a lease. Owning
-    /// the lease is not enough, because an administrator may have attached keys that the owner must
-    /// not see.
+    /// Checks that the user may see `keys`, the keys attached to a lease: each needs read or write
+    /// permission. Owning the lease is not enough, because an administrator may have attached keys
+    /// that the owner must not see.
     #[doc(hidden)]
     pub fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
         let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
@@ -125,8 +128,8 @@ impl Limited<'_> {
 }
 
 impl Request {
-    /// Restricts a request that lists keys to `keys`, those that the access rules let the user
-    /// read. Its pages and counts then reveal nothing about other keys.
+    /// Restricts a listing request to the keys that the user may read, which are given as `keys`.
+    /// The answer's pages and counts then reveal nothing about other keys.
     #[doc(hidden)]
     pub fn show_only(&mut self, keys: Visible) {
         let options = self.options_mut();

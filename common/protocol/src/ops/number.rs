@@ -12,8 +12,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 /// The maximum length of a decimal number in a transaction's condition, including surrounding white
-/// space. Without a limit, 256 numeric conditions could make every node parse a value of the
-/// maximum size 256 times.
+/// space. This bounds the cost of parsing: a transaction may have 256 numeric conditions, and each
+/// could otherwise make every node parse a value of the maximum size.
 pub const NUMBER_BYTES_MAX: usize = 1_024;
 
 /// A decimal number, stored as it was written. `==` compares the text; use [`Self::order_of`] to

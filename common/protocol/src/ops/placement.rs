@@ -19,8 +19,8 @@ request_struct! {
 }
 
 request_struct! {
-    /// The `member_swap` request, which makes a voter an observer (a non-voting member), and an
-    /// observer a voter.
+    /// The `member_swap` request, which exchanges the roles of a voter and an observer (a
+    /// non-voting member).
     #[non_exhaustive]
     Swap(
         /// The name or id of the member that becomes an observer.
@@ -38,7 +38,8 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     LeaderZone() {
-        /// The zone; an empty string clears the preference. Omit it to read the setting.
+        /// The zone in which the leader should run. An empty string clears the preference. Omit the
+        /// field to only read the current setting.
         zone: Option<String> = None,
     }
 }

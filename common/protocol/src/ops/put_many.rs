@@ -14,7 +14,8 @@ request_struct! {
     /// own.
     #[non_exhaustive]
     PutMany(
-        /// From 1 to 512 puts. They get consecutive revisions, and the result reports the last one.
+        /// The puts to apply, from 1 to 512. They get consecutive revisions, and the result reports
+        /// the last put's revision.
         puts: Vec<PlainPut>,
     ) {}
 }

@@ -24,8 +24,8 @@ request_struct! {
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
-        /// Marks this watch as the continuation of one that has just ended. Its `from` may then be
-        /// a revision that was compacted recently.
+        /// Set this when resuming a watch that has just ended. `from` may then be a revision that
+        /// was compacted recently, because the node briefly keeps such history for watches.
         #[serde(skip)]
         continues: bool = false,
     }
@@ -55,8 +55,8 @@ pub struct RangeEvent {
     /// For a put: the revisions and the lease of the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta: Option<KeyMeta>,
-    /// The key's revisions and lease before the change, if the watch has `previous` and the key
-    /// existed.
+    /// The key's revisions and lease before the change. Present if the watch was started with
+    /// `previous`, and the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_meta: Option<KeyMeta>,
 }
@@ -95,8 +95,8 @@ impl From<WatchEvent> for RangeEvent {
 }
 
 request_struct! {
-    /// Asks up to which revision this connection's watches have been sent all their events. Only
-    /// for raft mode.
+    /// The `progress` request, for raft mode only. It asks for the revision up to which the node
+    /// has sent all events to this connection's watches.
     #[derive(Default)]
     #[non_exhaustive]
     Progress() {
@@ -109,11 +109,10 @@ request_struct! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progressed {
-    /// The watches that the request asked about have been sent all their events up to this
-    /// revision.
+    /// The node has sent all events up to this revision to the watches that the request named.
     pub revision: u64,
-    /// The node's current revision. It is greater than `revision` while a watch is still being sent
-    /// older events.
+    /// The node's current revision. It is ahead of the field `revision` while a watch is still
+    /// catching up on older events.
     pub latest: u64,
     /// Whether the node is in contact with the cluster. If not, the cluster may have newer changes
     /// that this node does not know.

@@ -40,7 +40,8 @@ use crate::ops::watching::WatchBegun;
 
 /// A node's reply to one request.
 ///
-/// In a node, `R` is [`Reply`]. In a client, `R` is the result type of the operation.
+/// `R` is the type of the result. The server uses [`Reply`], which covers all operations. A client
+/// uses the result type of the operation that it sent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplyLine<R> {
     /// The id of the request.
@@ -78,19 +79,20 @@ impl<R> ReplyLine<R> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub node: NodeName,
-    /// The mode of the keys in the request.
+    /// The replication mode (raft, causal or broadcast) of the keys in the request.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// In raft mode: the node's current term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// In raft mode: the revision at which the node answered; for a write, at least the write's
-    /// revision. In the other modes: the node's Lamport clock. The number never decreases while the
-    /// node runs.
+    /// In raft mode: the store's revision when the node answered. For a write, it is at least that
+    /// write's revision. In causal and broadcast mode: the node's Lamport clock. It never decreases
+    /// while the node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// In causal mode: the raft-mode revision at which this node last saw the modes of prefixes
-    /// change. Another node must have reached this revision to know the key's mode.
+    /// In causal mode: the raft revision at which this node last saw the mode table change. That
+    /// table assigns a replication mode to each key prefix. A node that has not reached this
+    /// revision may not know yet that the key is in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modes_revision: Option<u64>,
     /// For a read: how fresh the returned state is.
@@ -193,11 +195,13 @@ pub enum Reply {
     Progressed(Progressed),
     /// The result of `member_urls`.
     UrlsSet(UrlsSet),
-    /// The result of `members`, if any member has advertised URLs for etcd clients.
+    /// The result of `members` when some member has advertised URLs for etcd clients. Otherwise,
+    /// the variant `Members` is used.
     MemberList(MemberList),
     AgentRevoked(AgentRevoked),
     Agents(AgentPage),
-    /// The result of `invitations`, if any open invitation is for agents.
+    /// The result of `invitations` when some open invitation is for agents (nodes that only relay
+    /// requests to members).
     #[doc(hidden)]
     InvitationList(InvitationList),
     /// The result of `member_prune`.
@@ -238,7 +242,8 @@ impl Reply {
 /// The result of a successful write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The revision of the write. For a deletion that removed nothing, the latest revision.
+    /// The revision of the write. A deletion that removed nothing creates no revision, and reports
+    /// the store's current one.
     pub revision: u64,
     /// In broadcast mode: the number of peers that the write was sent to. They do not acknowledge
     /// it.
@@ -254,14 +259,14 @@ pub struct Written {
     /// The previous value, if it was requested and there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<TextBytes>,
-    /// The previous value, if it is not UTF-8.
+    /// The key's previous value in base64. Replaces `previous` if the value is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_b64: Option<Base64Bytes>,
     /// The lease that was created for the key, if the put had `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -297,20 +302,20 @@ pub struct Count {
 pub struct Get {
     /// Whether the key exists.
     pub found: bool,
-    /// The key and its value; present only if `found` is true. If the key has concurrent values in
-    /// causal mode, the conflict resolver of its prefix picks one, or combines them for a counter
-    /// or a set.
+    /// The key and its value; present only if `found` is true. In causal mode, a key can have
+    /// several concurrent values. The conflict resolver set for its prefix then picks one, or
+    /// merges them for a counter or a set.
     #[serde(flatten)]
     pub item: Option<Item>,
     /// In causal mode: whether the key has concurrent values that a client has to resolve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conflict: bool,
-    /// In causal mode: the elements of a set, or the concurrent values of a key with a conflict. In
-    /// a conflict, the value that `item` shows comes first.
+    /// In causal mode: all concurrent values of a key that has a conflict, starting with the one in
+    /// `item`. If the key is a set: its elements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Sibling>,
-    /// In causal mode: identifies the writes that the client has now seen. A write that sends this
-    /// `context` replaces the values in `siblings`.
+    /// In causal mode: identifies the writes that the client has now seen. Send it as `context`
+    /// with a write to replace exactly the values that this read returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
@@ -327,7 +332,8 @@ impl Get {
 pub struct List {
     /// The keys in byte order; empty with `count_only`.
     pub items: Vec<Item>,
-    /// The number of keys on this page, or in the whole range with `count_only`.
+    /// The number of keys on this page. If the request has `count_only`, the number in the whole
+    /// range.
     pub count: u64,
     /// Whether another page follows.
     pub more: bool,

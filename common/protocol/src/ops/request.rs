@@ -53,8 +53,9 @@ use crate::ops::urls::MemberUrls;
 /// The kind of an operation, which decides where and how it is executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Changes keys, leases, locks or modes. The change is replicated by the protocol of the keys'
-    /// mode. A retry with the same `request` id is not executed again, except in broadcast mode.
+    /// An operation that changes keys, leases, locks or replication modes. It is replicated by
+    /// Raft, causally or by broadcast, depending on the keys' mode. A retry with the same `request`
+    /// id is not executed again, except in broadcast mode.
     Write,
     /// Reads keys, leases or locks.
     Read,
@@ -74,16 +75,16 @@ pub trait Operation {
     fn request(arguments: Self::Arguments) -> Request;
 }
 
-/// Takes the table of operations, and defines [`Request`] and all other code that lists them. `make
-/// manual` generates the manual's protocol page from the table, and from the doc comments of the
-/// types that it names.
+/// Defines [`Request`], and all other code that lists the operations, from a table with one row per
+/// operation. `make manual` generates the manual's protocol page from that table and from the doc
+/// comments of the types that it names.
 ///
-/// Each row begins with `since N`: every request of the operation needs cluster version N. If only
-/// some arguments need a newer version, N is 1, and [`crate::ops::version`] lists those arguments.
-/// N is also 1 if the operation needs nothing new from other members.
+/// Each row begins with `since N`, the cluster version that every request of the operation needs. N
+/// is 1 if the operation needs nothing new from other members. N is also 1 if only some arguments
+/// need a newer version; [`crate::ops::version`] lists those arguments.
 ///
-/// An optional `as "..."` names the operation in the error for too old a cluster version. The rest
-/// of the row then goes on the next line.
+/// `since N as "..."` sets what the operation is called in the error that says the cluster version
+/// is too old. The rest of the row then goes on the next line.
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
@@ -98,12 +99,14 @@ macro_rules! operations {
                 #[doc = concat!("is answered with [`crate::ops::", stringify!($answer), "`].")]
                 $variant $(($type))?,
             )*
-            /// A `watch` whose field `events` selects the kinds of events. It is a separate variant
-            /// because a new field in [`Watch`] would break programs that use a struct literal.
+            /// A `watch` that reports only certain kinds of events. This is a separate variant
+            /// because adding a field to [`Watch`] would break programs that build it with a struct
+            /// literal.
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
-            /// A `member_remove` with `force` set. It is a separate variant because a new field in
-            /// [`OfMember`] would break programs that use a struct literal.
+            /// A `member_remove` with `force` set. This is a separate variant because adding a
+            /// field to its argument type, [`OfMember`], would break programs that build it with a
+            /// struct literal.
             #[serde(skip)]
             ForcedMemberRemove(OfMember),
             /// A request that the etcd gateway sends on behalf of an etcd user, whose permissions
@@ -170,8 +173,9 @@ macro_rules! operations {
                 }
             }
 
-            /// Returns the minimum cluster version of the operation itself, with its name for error
-            /// messages. Some arguments may need a later version.
+            /// Returns the cluster version that this operation needs, and what to call the
+            /// operation in the error if the cluster is older. The request's arguments are ignored
+            /// here, though some need a later version.
             pub(super) fn operation_feature(&self) -> &'static VersionGatedFeature {
                 match self {
                     $(Self::$variant { .. } => {
@@ -256,8 +260,9 @@ macro_rules! first {
     };
 }
 
-/// Expands to `$variable`, and ignores `$type`. Passing the type lets another macro use this inside
-/// `$(...)?`, so that the variable appears only for operations that have an argument type.
+/// Expands to just `$variable`. The unused `$type` is a trick for calling macros: a `$(...)?` group
+/// must mention an optional metavariable, so passing the type makes the variable appear only for
+/// operations that have an argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -265,9 +270,10 @@ macro_rules! bound {
 }
 
 operations! {
-    // The log and peer messages encode an operation as its index in this table, so add a new logged
-    // operation after the last logged one. It must be `since` a new `cluster::hello::PROTOCOL`,
-    // because older members can't apply it.
+    // The order of these rows is a storage and wire format: the log and peer messages encode an
+    // operation as its index. Add a new operation that goes into the log after the last such row.
+    // Give it `since N` with a new cluster version (`cluster::hello::PROTOCOL`), because older
+    // members can't apply it.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     since 1: "put" Put(Put) -> reply::Written: Write needs Write,
@@ -310,21 +316,21 @@ operations! {
     /// Claims a lock, and waits until it is free.
     /// `{"op":"lock","name":"backup","lease":"1a"}`
     since 1: "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
-    /// Claims leadership, and waits until it is free.
+    /// Campaigns in a client election, and waits until the caller has won it.
     /// `{"op":"elect","name":"primary","lease":"1a","value":"web1"}`
     since 1: "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
     /// Releases a lock.
     /// `{"op":"unlock","name":"backup","lease":"1a"}`
     since 1: "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
-    /// Gives up leadership.
+    /// Gives up the caller's leadership of a client election.
     /// `{"op":"resign","name":"primary","lease":"1a"}`
     since 1: "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Sets the mode of all keys with a prefix.
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
     since 1: "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
-    /// Removes a member from the cluster.
-    /// It is refused while the member is connected and has unsent causal writes, unless the field
-    /// `force` is true.
+    /// Removes a member from the cluster. This is refused if the member is connected and holds
+    /// causal-mode writes that no other member has, because they would be lost. The field `force`
+    /// overrides that check.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
     since 1: "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.
@@ -334,7 +340,7 @@ operations! {
     /// `{"op":"transfer_leader","member":"node2"}`
     since 1:
     "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead needs Admin,
-    /// Creates a join token. A repeated request creates another one.
+    /// Creates a token with which a new member can join. A repeated request creates another token.
     /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
     since 1: "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
     /// Revokes an invitation.
@@ -373,9 +379,9 @@ operations! {
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
     since 1:
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
-    /// Creates an unlogged lease, whose renewals the voters keep in memory instead of in the Raft
-    /// log. A restart can therefore extend the lease by one TTL. A retried renewal renews it again,
-    /// even with the same `request` id.
+    /// Creates an unlogged lease: the voters keep its renewals in memory instead of in the Raft
+    /// log. A restart can therefore extend the lease by one TTL. Renewals are not deduplicated, so
+    /// a retry with the same `request` id renews the lease again.
     /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
     since 3 as "an unlogged lease":
     "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
@@ -387,7 +393,8 @@ operations! {
     /// Lists the cluster's secrets, or adds or removes one.
     /// `{"op":"secrets"}`
     since 1: "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
-    /// Creates a token for agents of a role. A repeated request creates another one.
+    /// Creates a token with which agents (nodes that only relay requests to members) enrol in a
+    /// role. A repeated request creates another token.
     /// `{"op":"agent_invite","role":"web","uses":10}`
     since 3 as "an agent or its role":
     "agent_invite" AgentInvite(AgentInvite) -> trust::Invited: Write needs Admin,
@@ -399,8 +406,8 @@ operations! {
     /// `{"op":"member_prune","down_for_ms":3600000}`
     since 3 as "pruning":
     "member_prune" MemberPrune(Prune) -> placement::Pruned: Lead needs Admin,
-    /// Makes an observer (a non-voting member) a voter, in place of another voter. The replaced
-    /// voter is demoted just after the response.
+    /// Exchanges the roles of a voter and an observer (a non-voting member). The old voter is
+    /// demoted just after the response.
     /// `{"op":"member_swap","voter":"node2","observer":"node3"}`
     since 3 as "a swap":
     "member_swap" MemberSwap(Swap) -> cluster::MemberChanged: Lead needs Admin,
@@ -433,7 +440,8 @@ operations! {
     /// `{"op":"etcd_auth","ask":"roles"}`
     #[serde(skip)]
     since 1: "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
-    /// Lists the open invitations. Those for agents also have a `role`.
+    /// Lists the open invitations to join the cluster. An invitation for agents (nodes that only
+    /// relay requests to members) also shows their `role`.
     /// `{"op":"invitations"}`
     #[serde(skip)]
     since 1: "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
@@ -489,7 +497,8 @@ operations! {
     /// `{"op":"progress"}`
     #[serde(skip)]
     since 1: "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
-    /// Ends a watch or a waiting request, as a timeout would. A write in flight is not cancelled.
+    /// Ends a watch or a waiting request, as if it had timed out. A write that is already in flight
+    /// can't be cancelled.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
     since 1: "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
@@ -513,7 +522,7 @@ operations! {
     /// `{"op":"members"}`
     #[serde(skip)]
     since 1: "members" Members -> urls::MemberList: Own needs Nothing,
-    /// Reads the mode table.
+    /// Reads the mode table, which assigns a replication mode to each key prefix.
     /// `{"op":"modes"}`
     #[serde(skip)]
     since 1: "modes" Modes -> cluster::Modes: Own needs Nothing,
@@ -555,17 +564,18 @@ operations! {
 /// A client's request with its id, timeout and other options, parsed and validated from one line.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Call {
-    /// The request id, which the reply echoes. Without an id, the node replies before it reads the
-    /// next line.
+    /// The request id, which the reply echoes. Without an id, replies are matched by order: the
+    /// node answers this request before it reads the next one.
     pub id: Option<Id>,
     /// How long the client waits for the answer.
     pub timeout: Option<Duration>,
-    /// Identifies a write, so that a retry in causal or raft mode is not executed twice. Broadcast
-    /// mode does not store this id, because its writes are idempotent anyway.
+    /// The client's id and sequence number for this write, so that a retry is not executed twice.
+    /// Broadcast mode ignores them, because its writes are idempotent anyway.
     pub tag: Option<RequestTag>,
     /// An id that makes a write in raft mode execute only once within a day, whoever sends it.
     pub once: Option<OnceId>,
-    /// The sender, as reported by the kernel. Set by the daemon, never read from the line.
+    /// The Unix user who sent the request, as reported by the kernel. The daemon sets this field; a
+    /// client can't supply it in the JSON.
     pub user: Option<Arc<User>>,
     pub request: Request,
 }
@@ -626,7 +636,7 @@ impl JsonField for OnceId {
     }
 }
 
-/// Reads and writes a request as an operation inside a `txn`.
+/// Converts a request from and to the JSON that it has as one of the operations in a `txn`.
 impl FieldGroup for Request {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;

@@ -31,22 +31,24 @@ request_struct! {
         min_mod_revision: u64 = 0,
         /// Omits keys that were last written after this revision; 0 means no limit.
         max_mod_revision: u64 = 0,
-        /// Reads the state after this revision.
+        /// Reads the keys as they were at this revision.
         revision: Option<u64> = None,
-        /// Reads the state at this time, in Unix milliseconds; not in a transaction.
+        /// Reads the keys as they were at this time, in Unix milliseconds. Not allowed in a
+        /// transaction.
         #[serde(skip)]
         at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
-        /// Returns a CRC-32 of the items instead of the items, starting from this CRC value. Not
-        /// allowed in a transaction.
+        /// Asks for a CRC-32 of the items instead of the items themselves. The number is the CRC's
+        /// initial value, so that a checksum can continue from the previous page. Not allowed in a
+        /// transaction.
         #[serde(skip)]
         checksum: Option<u32> = None,
-        /// How fresh the read must be; not in a transaction.
+        /// How fresh the read must be. Not allowed in a transaction.
         #[serde(skip)]
         read: Option<Read> = None,
-        /// With the read level `session` or `seen`: the revision that the node must have applied
-        /// before it answers.
+        /// The node answers only once it has applied this revision. Used only if `read` is
+        /// `session` or `seen`.
         #[serde(skip)]
         min_revision: Option<u64> = None,
         #[serde(skip)]
@@ -72,11 +74,11 @@ pub enum Sort {
 field_via_serde!(Sort);
 
 impl Scan {
-    /// Returns the request for the rest of this scan, if its answer `page` was truncated by the
-    /// size limit. Otherwise returns `None`.
+    /// Returns the request for the next page of this scan, if the size limit truncated its answer
+    /// `page`. Otherwise returns `None`.
     ///
-    /// A put or a deletion can also return a truncated page, in `previous`. To get the rest of that
-    /// page, call this on a new scan of the same keys.
+    /// The old values that a put or a deletion returns in `previous` are also a page that can be
+    /// truncated. To read their rest, create a scan of the same keys and call this on it.
     pub fn rest(&self, page: &Page) -> Option<Self> {
         page.cut.then(|| Self {
             limit: self.limit.saturating_sub(page.items.len() as u64),
@@ -94,27 +96,28 @@ impl Scan {
 #[non_exhaustive]
 pub struct Page {
     pub items: Vec<Item>,
-    /// The number of keys in the whole range, before filters and limit. Omitted if the request has
-    /// `after`.
+    /// The number of keys in the whole range, ignoring the scan's filters and limit. Omitted on
+    /// follow-up pages, which are requested with `after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// Whether the range has more keys that match the scan's filters than this page holds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// Whether the size limit truncated the page. To read the rest, send a `scan` with this
-    /// `revision`, and with the last item's key as `after`.
+    /// Whether the page was truncated because the answer got too large. To read the rest, send a
+    /// `scan` at this page's `revision`, with `after` set to the last item's key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cut: bool,
-    /// The revision that was read. In a transaction, it is present only if `cut` is true.
+    /// The revision at which the keys were read. For a scan inside a transaction, it is present
+    /// only if the page was truncated (`cut`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// The number of binary (non-text) keys in the range that were not counted, because its bounds
-    /// were given as text. Present only with `count_only`, outside a transaction, and if it is not
-    /// 0.
+    /// The number of binary (non-text) keys that the count leaves out: a range with text bounds
+    /// skips such keys. Reported only for a `count_only` scan outside a transaction, and only if it
+    /// is not 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
-    /// If the request has `checksum`: the CRC-32 of the items up to the end of this page. `items`
-    /// then holds only the last item, without its value.
+    /// The running CRC-32 of the items up to the end of this page, if the request asked for a
+    /// `checksum`. `items` then holds only the last key, to show where the next page starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
 }
@@ -134,7 +137,7 @@ request_struct! {
     /// Removes a key or a range, at one revision.
     #[non_exhaustive]
     DeleteRange(span: Span) {
-        /// Returns the deleted keys.
+        /// Also returns the deleted keys with their values.
         previous: bool = false,
     }
 }
@@ -150,8 +153,8 @@ pub struct RangeDeleted {
     pub previous: Option<Page>,
     /// The revision of the removal; the latest if nothing was deleted.
     pub revision: u64,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

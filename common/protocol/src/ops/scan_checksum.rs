@@ -9,8 +9,9 @@ use crate::ops::item::Item;
 use crate::ops::scan::Page;
 
 impl Page {
-    /// Replaces the page's items with their CRC-32, which continues from the value `initial`. The
-    /// last item is kept, without its value, so that the client knows where the next page starts.
+    /// Replaces the page's items with their CRC-32. `initial` is the CRC so far, from earlier
+    /// pages. The last item is kept, without its value, so that the client knows where the next
+    /// page starts.
     #[doc(hidden)]
     pub fn into_checksum(mut self, initial: u32) -> Self {
         let mut hasher = crc32fast::Hasher::new_with_initial(initial);

@@ -30,8 +30,8 @@ use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
 use crate::ops::urls::MemberUrls;
 
-/// Defines, for each component of a node (such as raft mode), an enum of the requests that the
-/// component serves. The variants have the same names as in [`Request`].
+/// Defines one enum for each component of a node, such as raft mode. Each enum holds the subset of
+/// the [`Request`] variants that its component handles, under the same names.
 macro_rules! served {
     ($(
         $(#[$about:meta])*
@@ -74,8 +74,9 @@ macro_rules! served {
     };
 }
 
-/// Expands to `$variable`, and ignores `$type`. Passing the type lets another macro use this inside
-/// `$(...)?`, so that the variable appears only for operations that have an argument type.
+/// Expands to just `$variable`. The unused `$type` is a trick for calling macros: a `$(...)?` group
+/// must mention an optional metavariable, so passing the type makes the variable appear only for
+/// operations that have an argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -116,8 +117,9 @@ served! {
         BackupDone,
     }
 
-    /// The read-only requests that raft mode answers without a log entry. `ModeSet` is among them
-    /// only as a dry run, and `Transact` only if it writes nothing.
+    /// The read-only requests that raft mode answers without a log entry. Some operations that can
+    /// write come here when they don't: for example, `ModeSet` as a dry run, or a `Transact` with
+    /// only reads.
     pub enum RaftReadRequest<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
@@ -178,8 +180,8 @@ served! {
         Sync(Sync),
     }
 
-    /// The requests that the cluster membership layer serves. It always serves `MemberRotateKey`.
-    /// It serves the others only if the cluster has no Raft log.
+    /// The requests that the cluster membership layer serves. `MemberRotateKey` always goes there.
+    /// `MemberRemove` and `UpgradeFinalize` do only in a cluster without a Raft log.
     pub enum MembershipOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberRotateKey(&'a RotateKey),
@@ -187,7 +189,8 @@ served! {
     }
 
     /// The requests that a node answers locally, without a replication protocol. Requests about
-    /// invitations and backups are among them only if the cluster has no Raft log.
+    /// invitations and backups are answered locally only in a cluster without a Raft log; otherwise
+    /// raft mode serves them.
     pub enum NodeLocalRequest from Request {
         Hello,
         Status,
@@ -211,9 +214,11 @@ served! {
         BackupDone,
     }
 
-    /// The requests that the daemon answers instead of the node's state machine, because they need
-    /// its connections, files or event trace. The simulator has no daemon. There, the node itself
-    /// answers the variants from `Hello` to `Explain`, and omits what only the daemon knows.
+    /// The requests that the daemon answers itself, because they need its connections, files or
+    /// event trace, which the node's state machine lacks.
+    ///
+    /// The simulator has no daemon. There, the state machine answers `Hello`, `Status`, `Ready`,
+    /// `Health` and `Explain`, without the daemon's details.
     pub enum DaemonOp<'a> from &'a Request {
         Hello,
         Status,

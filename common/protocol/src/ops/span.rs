@@ -12,16 +12,16 @@ use crate::ops::keys::{Selection, one_of};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Span {
     Key(Key),
-    /// The keys from `start` (inclusive) to `end` (exclusive). The bounds may be any text, not only
-    /// valid keys. Reads, conditions and watches skip the binary (non-text) keys between the
-    /// bounds, but a deletion removes those too.
+    /// The keys from `start` (inclusive) to `end` (exclusive). The bounds may be any text, even if
+    /// it is not a valid key. Reads, conditions and watches see only the text keys in this range. A
+    /// deletion also removes the binary (non-text) keys in it.
     Range {
         start: String,
         /// `None` if the range has no end.
         end: Option<String>,
     },
-    /// A range whose bounds are arbitrary bytes, and which includes [binary keys](crate::key). In a
-    /// write, it needs cluster version 3.
+    /// A range whose bounds are arbitrary bytes. It includes both text keys and [binary
+    /// keys](crate::key). Using it in a write needs cluster version 3.
     Bytes {
         start: Vec<u8>,
         end: Option<Vec<u8>>,
@@ -40,7 +40,8 @@ impl Span {
         Self::Range { start: start.unwrap_or_default().max(prefix).to_owned(), end }
     }
 
-    /// Like [`Self::bounded`], but takes bytes, and the range includes binary keys.
+    /// Creates the range of the keys with `prefix` that are at least `start` and below `end`.
+    /// Unlike the text version, [`Self::bounded`], the range includes binary (non-text) keys.
     pub fn bytes(prefix: &[u8], start: Option<&[u8]>, end: Option<&[u8]>) -> Self {
         let end = end.map(<[u8]>::to_vec).into_iter().chain(end_of_bytes(prefix)).min();
         Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
@@ -51,8 +52,9 @@ impl Span {
     #[doc(hidden)]
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
-        // Keep the byte range within the prefix that all keys of the text range share. The bounds
-        // alone are not enough: a binary key without that prefix can still sort before `end`.
+        // Clamp the byte range to the prefix that all keys of the text range share. Reusing only
+        // the bounds would be too wide: `end` is the next valid UTF-8 string after a prefix, so
+        // binary keys without that prefix can sort just below it.
         let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
         Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
     }
@@ -96,8 +98,8 @@ impl Span {
         self.encloses(first) && other.encloses(first)
     }
 
-    /// Returns the single key, or the longest prefix that all keys of the range share. Access rules
-    /// are checked against this selection.
+    /// Returns the smallest selection that covers this span: its single key, or the longest prefix
+    /// that all keys of the range share. Access rules are checked against that key or prefix.
     pub fn cover(&self) -> Selection {
         let prefix = || Selection::Prefix(self.shared_prefix().to_owned());
         self.key().cloned().map_or_else(prefix, Selection::Key)

@@ -20,8 +20,9 @@ pub struct Hello {
     pub node: NodeName,
     /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
-    /// What the node supports: its replication modes, `faults` if fault injection is enabled, and
-    /// `frames` and `binary_keys` if it accepts those.
+    /// The names of the features that the node supports. They include its replication modes,
+    /// `faults` (fault injection is enabled), `frames` (values can be sent as raw bytes) and
+    /// `binary_keys` (keys need not be text).
     pub features: Vec<String>,
     pub limits: Limits,
     /// The credentials of the requesting client, as reported by the kernel.
@@ -100,7 +101,8 @@ pub struct Status {
     pub keys: u64,
     /// The number of tombstones: markers that the node keeps for deleted keys.
     pub tombstones: u64,
-    /// The size of keys and values, in bytes, without the overhead of the map.
+    /// The total size of the stored keys and values, in bytes, without the overhead of the data
+    /// structure that holds them.
     pub stored_bytes: u64,
     /// The size of the log in memory, in bytes.
     #[serde(default)]
@@ -117,12 +119,13 @@ pub struct Status {
     /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// How well this node keeps up with the Raft log; absent without a log, and before version
-    /// 0.4.0. A node can be `stalled` here and still be `ready`, as long as it applies log entries.
+    /// How well this node keeps up with the Raft log. It is independent of `ready`: a `stalled`
+    /// node can still be ready while it applies log entries. Absent if there is no Raft log, or the
+    /// node is older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
-    /// The peers that are connected, but can't store or apply Raft log entries. The list `peers`
-    /// does not distinguish them from peers that are catching up: it shows both as `syncing`.
+    /// The peers that are connected, but can't store or apply Raft log entries. In the field
+    /// `peers`, they have the state `syncing`, like healthy peers that are catching up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<NodeName>,
     /// This node's zone, once the cluster has recorded it.
@@ -131,16 +134,16 @@ pub struct Status {
     /// The zones of the cluster; absent if no member has a zone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<ZoneStatus>,
-    /// The numbers of connected and absent agents; absent if there are no agents, or a connected
-    /// member runs a version before 0.5.0.
+    /// How many agents (nodes that only relay requests to members) are connected, and how many are
+    /// not. Omitted if there are no agents, or if a connected member is older than 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agents: Option<AgentCounts>,
-    /// The last point at which the history's timestamps go backwards by more than 10 s, if any.
+    /// The latest revision at which the timestamps of stored changes jump back by more than 10 s,
+    /// because a wall clock was wrong. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
-    /// The limits on the size of the history of changes; present only once the history has reached
-    /// one of them. The leader's limits are reported if this node knows them, and otherwise its
-    /// own.
+    /// The size limits of the history of changes. Reported only once the history has reached one of
+    /// them. These are the leader's limits, or this node's own if it does not know the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
 }
@@ -231,9 +234,9 @@ impl MemberProgress {
 
 /// The status of raft mode: its history, quota, leases, locks and versions.
 ///
-/// A node of version 0.1 does not send `quota_used_bytes`, `seats`, or the fields after `seats`.
-/// For such a node, these fields are 0 or empty, and are omitted when the status is serialized.
-/// [`Self::known_version`] then returns `None`.
+/// A node of version 0.1 does not report `quota_used_bytes`, `seats` or any later field. Those
+/// fields are then 0 or empty, and serializing omits them. To detect such a node, check whether
+/// [`Self::known_version`] returns `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RaftStatus {
     /// The oldest revision that has not been compacted.
@@ -242,8 +245,8 @@ pub struct RaftStatus {
     pub history_events: u64,
     /// The size of the history in bytes, without the current keys.
     pub history_bytes: u64,
-    /// The limit for keys and history together, in bytes, if there is one. It is the leader's
-    /// quota, or this node's own if it does not know the leader's.
+    /// The storage quota for keys and history together, in bytes, if there is one. This is the
+    /// leader's quota, or this node's own if it does not know the leader's.
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]
@@ -255,8 +258,9 @@ pub struct RaftStatus {
     /// The number of idempotency keys (the `once` field of writes) that are stored to detect
     /// retries.
     pub once_ids: u64,
-    /// The time by which leases expire, in milliseconds. This clock is replicated through the Raft
-    /// log, and stops while there are no writes and no leases.
+    /// The current reading of the clock that expires leases, in milliseconds. It is not wall time:
+    /// it is replicated through the Raft log, and stands still while there are no writes and no
+    /// leases.
     pub log_ms: u64,
     /// The configured number of voters.
     #[serde(default)]
@@ -330,12 +334,13 @@ pub struct PeerStatus {
     /// The address at which other nodes reach the peer, as `host:port`.
     pub address: String,
     pub state: PeerState,
-    /// The time since the last frame from the peer; `None` if none has come since this node
-    /// started.
+    /// The time since this node last received anything from the peer; `None` if nothing has come
+    /// since this node started.
     pub last_contact_ms: Option<u64>,
-    /// The replication lag. In raft mode, at the leader: the number of log entries that the peer
-    /// lacks. In broadcast mode: the number of writes that the peer has made since it last started,
-    /// and that this node has missed; a sync resets it to 0.
+    /// The replication lag between this node and the peer. On a Raft leader: the number of log
+    /// entries that the peer lacks. In broadcast mode, it is the reverse: the number of the peer's
+    /// writes that this node has missed since the peer last started. A sync resets that number to
+    /// 0.
     pub lag: u64,
     /// Whether the peer's disk is full, according to its latest report.
     #[serde(default)]
@@ -353,34 +358,35 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
-    /// Returns whether the peer is down after reporting that it does not hear this node, which
-    /// means that the link worked in only one direction.
+    /// Returns whether the link to the peer seems to work in one direction only: the peer is down,
+    /// and its last report said that it does not receive this node's messages.
     pub fn is_one_way(&self) -> bool {
         let is_deaf = self.suspicion.as_ref().is_some_and(|view| view.hears_us == Some(false));
         is_deaf && self.state == PeerState::Down
     }
 
-    /// Returns the number of writes that the peer lacks, summed over all modes. Returns `None` if
-    /// the peer is down, because a newly elected leader does not know how far such a peer has got.
+    /// Returns the number of writes that the peer lacks, summed over all replication modes. Returns
+    /// `None` if the peer is down. The count may then be wrong, because a new leader learns a
+    /// peer's log position only from that peer.
     pub fn behind(&self) -> Option<u64> {
         (self.state != PeerState::Down).then(|| self.lag + self.unacked.unwrap_or(0))
     }
 }
 
-/// Whether causal mode's failure detector suspects that a peer has failed. A suspicion never
-/// changes data: it only makes other nodes relay the writes that the peer may be unable to send.
+/// The failure detector's view of a peer, in causal mode. When a peer is suspected to have failed,
+/// other nodes relay its writes for it. A suspicion never changes data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Suspicion {
-    /// The suspicion level phi. The probability that the suspicion is wrong is ten to the power of
-    /// minus phi.
+    /// The phi value of the accrual failure detector. For example, 3 means a 1 in 1,000 chance that
+    /// suspecting the peer is a mistake.
     pub level: f64,
     pub suspected: bool,
     /// The time since the failure detector last began or stopped suspecting the peer, in
     /// milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Whether the peer receives this node's messages, according to its latest report. If false,
-    /// the link worked only from the peer to this node when that report arrived.
+    /// Whether the peer receives this node's messages, according to its latest report. False means
+    /// a one-way link: the report got here, but this node's messages did not reach the peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hears_us: Option<bool>,
 }
@@ -399,11 +405,12 @@ pub struct CausalStatus {
     /// The number of causal-mode writes that this node keeps for resending, because some member has
     /// not acknowledged them yet.
     pub log_writes: u64,
-    /// The size of the writes that `log_writes` counts, in bytes.
+    /// The size in bytes of the causal-mode writes that this node keeps for resending.
     pub log_bytes: u64,
     /// The number of received writes that wait for earlier writes on which they depend.
     pub waiting: u64,
-    /// The peer whose state is being transferred to this node.
+    /// The peer from which this node is copying causal-mode state to catch up, if such a transfer
+    /// is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncing: Option<NodeName>,
 }

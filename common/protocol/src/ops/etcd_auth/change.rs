@@ -38,8 +38,8 @@ pub enum AuthChange {
     DeleteUser {
         user: String,
     },
-    /// Sets a user's password. If `hash` is `None`, no password is accepted for the user. `force`
-    /// sets a password even for a user who was created without one.
+    /// Sets a user's password to the bcrypt `hash`; `None` disables login by password. A user who
+    /// was created without a password gets one only if `force` is set.
     SetPassword {
         user: String,
         hash: Option<String>,
@@ -71,8 +71,9 @@ pub enum AuthChange {
 }
 
 impl AuthChange {
-    /// Returns whether the change needs more storage. The other changes are accepted when the quota
-    /// is full, so that access can still be revoked.
+    /// Returns whether the change adds a user, a role or a grant, and so needs more storage. All
+    /// other changes are accepted even when the storage quota is used up, so that access can still
+    /// be revoked.
     pub(crate) fn grows(&self) -> bool {
         use AuthChange::{AddRole, AddUser, GrantPermission, GrantRole};
         matches!(self, AddUser { .. } | AddRole { .. } | GrantRole { .. } | GrantPermission { .. })

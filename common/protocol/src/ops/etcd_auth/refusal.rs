@@ -10,8 +10,9 @@ const PREFIX: &str = "etcd auth: ";
 /// Defines [`AuthRefusal`] from a list of variants, each with its error code and message.
 macro_rules! refusals {
     ($($name:ident: $code:ident $text:literal,)*) => {
-        /// The reason why etcd authentication refuses a request. Gateways recognize a variant by
-        /// its message, and the log stores its index, so neither may change.
+        /// The reason why etcd authentication refuses a request. Don't reword or reorder the
+        /// variants: etcd gateways recognize them by their messages, and the log stores their
+        /// indexes.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
         pub enum AuthRefusal {
             $(#[error($text)] $name,)*

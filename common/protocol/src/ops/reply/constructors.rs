@@ -19,8 +19,8 @@ use crate::ops::urls::{ListedMember, MemberList, UrlsSet};
 macro_rules! from_fields {
     ($($name:ident($($field:ident: $type:ty),*);)*) => {$(
         impl $name {
-            /// Builds the answer from all of its fields. The signature is not stable: a new field
-            /// adds an argument.
+            /// Builds the answer from all of its fields. This is not a stable API: the function
+            /// gains an argument whenever the struct gains a field.
             #[doc(hidden)]
             #[allow(clippy::too_many_arguments, reason = "some answers have many fields")]
             pub fn from_fields($($field: $type),*) -> Self {

@@ -18,7 +18,7 @@ pub struct History {
     /// The revision to send as `from` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// The oldest revision that is kept.
+    /// The compaction revision: the oldest revision that the history still has.
     pub floor: u64,
 }
 
@@ -28,13 +28,13 @@ pub struct Version {
     #[serde(rename = "type")]
     pub kind: EventKind,
     pub revision: u64,
-    /// The value, if it is UTF-8.
+    /// The value that this change stored, if it is UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<TextBytes>,
-    /// The value, if it is not UTF-8.
+    /// The value that this change stored, in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
-    /// For a put: the number of writes since the key was created.
+    /// If this change is a put: the number of writes to the key since it was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     #[serde(flatten)]
@@ -65,13 +65,13 @@ pub struct Difference {
     /// The old value, if the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<TextBytes>,
-    /// The old value, if it is not UTF-8.
+    /// The key's value at the older revision, in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before_b64: Option<Base64Bytes>,
     /// The new value, if the key exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<TextBytes>,
-    /// The new value, if it is not UTF-8.
+    /// The key's value at the newer revision, in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_b64: Option<Base64Bytes>,
 }
@@ -79,7 +79,7 @@ pub struct Difference {
 /// The result of `compact`, which removes old history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compacted {
-    /// The oldest revision that is kept.
+    /// The compaction revision: the oldest revision that the history still has.
     pub floor: u64,
 }
 
@@ -92,8 +92,8 @@ pub struct TxnDone {
     pub results: Vec<OpDone>,
     /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -131,8 +131,8 @@ pub struct Lease {
     /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -157,8 +157,8 @@ pub struct Revoked {
     pub deleted: u64,
     /// The revision at which the keys were deleted. If there were none, the latest revision.
     pub revision: u64,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -166,7 +166,7 @@ pub struct Revoked {
 /// The result of `lock` or `elect`: the client now holds the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claimed {
-    /// The fencing token, which is the revision of the claim.
+    /// The fencing token, which is the revision at which the client requested the lock.
     pub token: u64,
     /// The lease that holds the lock.
     pub lease: LeaseId,
@@ -178,8 +178,8 @@ pub struct Unlocked {
     /// Whether the given token or lease belonged to a holder of the lock, or to a client waiting
     /// for it.
     pub released: bool,
-    /// Whether this was a retry: the write had already been executed with the same `request` id or
-    /// idempotency key (`once`), and was not executed again.
+    /// True if the request was a retry of a write that had already run, so it was not run again.
+    /// Retries are recognized by the request's `request` id or idempotency key (`once`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -199,7 +199,7 @@ pub struct Holder {
     /// The value that the lock's holder gave to describe itself, in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
-    /// The lease of the holder's claim.
+    /// The lease with which the holder acquired the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
     /// The number of holders.

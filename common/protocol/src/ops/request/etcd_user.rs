@@ -32,8 +32,8 @@ impl Request {
         if let Self::OfEtcdUser(wrapped) = self { &wrapped.request } else { self }
     }
 
-    /// Removes the etcd user from the request, and returns that user. The caller must make sure
-    /// that the user's permissions are checked.
+    /// Unwraps a request that was sent on behalf of an etcd user, and returns that user. The
+    /// request is then no longer restricted, so the caller must check the user's permissions.
     #[inline]
     pub fn take_etcd_user(&mut self) -> Option<EtcdUser> {
         let Self::OfEtcdUser(wrapped) = self else { return None };

@@ -6,7 +6,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 #[derive(Debug)]
 pub struct VersionGatedFeature {
     pub(in crate::ops) version: u32,
-    /// The feature's name in the error message.
+    /// What to call the feature in the error that says the cluster version is too old.
     pub(in crate::ops) name: &'static str,
 }
 

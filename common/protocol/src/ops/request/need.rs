@@ -1,37 +1,37 @@
 //! The kinds of permissions that the table of operations names.
 
-/// The permissions that a user needs for an operation, once there are access rules. The manual
-/// prints each variant's comment after "Permission:".
+/// The permissions that a user needs for an operation, if the cluster has access rules. Each
+/// variant's doc comment is printed in the manual, after "Permission:".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// none; every user may run it.
+    /// Needs no right: every user may run the operation.
     Nothing,
-    /// the `read` right for the keys.
+    /// Needs the `read` right for the keys.
     Read,
-    /// the `read` right; keys that the user may not read are omitted.
+    /// Needs the `read` right. Keys that the user may not read are omitted from the answer.
     ReadSome,
-    /// the `write` right, and also `read` if the request has conditions or asks for the `previous`
-    /// value.
+    /// Needs the `write` right. A request that has conditions or asks for the `previous` value also
+    /// needs `read`.
     Write,
-    /// both the `read` and the `write` right for the key.
+    /// Needs both the `read` and the `write` right for the key.
     Change,
-    /// the `lock` right for the lock's name.
+    /// Needs the `lock` right for the lock's name.
     Lock,
-    /// the `lock` or the `read` right for the lock's name.
+    /// Needs the `lock` or the `read` right for the lock's name.
     Observe,
-    /// the `write` or `lock` right for at least one key; a user may use only their own leases.
+    /// Needs the `write` or `lock` right for at least one key. Users may use only their own leases.
     Lease,
-    /// the rights for each operation in the transaction, and `read` for all keys that it compares
-    /// or lists.
+    /// Needs the rights for each operation in the transaction, and `read` for all keys that it
+    /// compares or lists.
     Parts,
-    /// the `admin` right, unless users ask about their own permissions.
+    /// Needs the `admin` right, unless users ask about their own permissions.
     Oneself,
-    /// the `admin` right.
+    /// Needs the `admin` right.
     Admin,
-    /// the `write` right for the name `distdb/client-urls`, which stands for the members' client
-    /// URLs.
+    /// Needs the `write` right for `distdb/client-urls`. Access rules use that name to stand for
+    /// the members' client URLs.
     Urls,
-    /// the `admin` right to read etcd's users and roles; `read` or `write` for at least one key to
-    /// check a login or token.
+    /// Reading etcd's users and roles needs the `admin` right. Checking a login or token needs
+    /// `read` or `write` for at least one key.
     Accounts,
 }

@@ -13,7 +13,7 @@ request_struct! {
     /// it.
     #[derive(Default)]
     Txn() {
-        /// The conditions.
+        /// The conditions that must all hold for the `then` operations to run.
         compares as "if": Vec<Compare> = Vec::new(),
         /// The operations to run if all conditions hold.
         #[serde(with = "log_encoding")]

@@ -4,13 +4,13 @@ use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::failure::{ErrorCode, Failure};
 
 impl ModeTable {
-    /// Checks that `key` can be read while a prefix is changing its replication mode. Other nodes
-    /// may learn before this one that the change is complete, and accept writes in the new mode.
-    /// This node's copy of the key may then be stale.
+    /// Refuses a read of `key` while the key is being switched to raft mode, where reads must not
+    /// be stale. Other nodes may finish the switch before this one and accept writes, which this
+    /// node's copy of the key would lack.
     ///
     /// # Errors
     ///
-    /// `not_ready` if the key is changing to raft mode, where a read must not be stale.
+    /// `not_ready` if the key is changing to raft mode.
     pub fn check_read(&self, key: &str) -> Result<(), Failure> {
         match self.open_change() {
             Some(change) if change.rule == Rule::Raft => self.check_open(key),

@@ -25,8 +25,8 @@ macro_rules! options {
             pub(crate) context: Option<&'a $($mutable)? Option<Context>>,
             pub(crate) acks: Option<&'a $($mutable)? Acks>,
             pub(crate) visible: Option<&'a $($mutable)? Visible>,
-            /// The first key of the requested page. For a user who may read only some keys, the
-            /// access check advances it to the first readable key.
+            /// The key at which a listing starts. If the user may read only some prefixes, the
+            /// access check moves this forward to the first of them.
             pub(crate) start: Option<&'a $($mutable)? Option<String>>,
         }
 
@@ -86,8 +86,8 @@ macro_rules! options {
     };
 }
 
-/// Builds the struct `$name`. Each listed field is `Some` of the variable with the same name, and
-/// all other fields are `None`.
+/// Builds the struct `$name`, setting each listed field to `Some` of the variable with that name.
+/// For example, `some!(T: a)` is `T { a: Some(a), ..T::default() }`.
 macro_rules! some {
     ($name:ident: $($option:ident),*) => {
         $name { $($option: Some($option),)* ..$name::default() }

@@ -50,14 +50,15 @@ impl Request {
         self.answer() >= ReplyShape::Awaited
     }
 
-    /// Returns whether the request needs more storage. Requests that free space are accepted even
-    /// on a full disk.
+    /// Returns whether the request can make the stored data grow. Other requests, such as
+    /// deletions, can be accepted even on a full disk.
     pub fn stores(&self) -> bool {
         self.view().may_cause(RequestImpact::Growth)
     }
 
-    /// Returns whether the request gets a prompt answer (unlike a watch) that may be large. A node
-    /// limits how many such answers a client can leave unread.
+    /// Returns whether the request's reply may be large, as for a read or a listing. Watches and
+    /// other requests that stay open don't count. A node limits how many large replies a client can
+    /// leave unread.
     pub fn tells(&self) -> bool {
         matches!(self.answer(), ReplyShape::Long | ReplyShape::List)
     }
@@ -101,8 +102,8 @@ impl Request {
         self.options().acks.copied().unwrap_or_default()
     }
 
-    /// Returns the causal context: the writes that the client has seen, and that the node must
-    /// have.
+    /// Returns the request's causal context, if any. It identifies the writes that the client has
+    /// seen, which the node must have before it answers.
     pub fn context(&self) -> Option<&Context> {
         self.options().context?.as_ref()
     }
@@ -113,8 +114,9 @@ impl Request {
         self.options_mut().context
     }
 
-    /// Returns the keys and prefixes that the request concerns, to determine their modes. A lock's
-    /// name counts as a key. A range is represented by a prefix that all its keys share.
+    /// Returns the keys and prefixes that the request touches, so that the caller can look up their
+    /// replication modes. A lock's name counts as a key. A range is returned as a prefix that all
+    /// its keys share.
     pub fn selections(&self) -> Vec<Selection> {
         let mut all = Vec::new();
         self.view().each(|access| {
@@ -133,8 +135,8 @@ impl Request {
         if let Keys::Span(span) = self.view().only()?.keys { Some(span) } else { None }
     }
 
-    /// Returns whether the request has a value longer than [`VALUE_BYTES_MAX`]. Only raft mode
-    /// accepts such values, from cluster version 2 on.
+    /// Returns whether the request has a value longer than [`VALUE_BYTES_MAX`]. Such a value is
+    /// accepted only for keys in raft mode, and needs cluster version 2 or later.
     #[doc(hidden)]
     pub fn has_long_value(&self) -> bool {
         let is_long = |value: &Value| value.as_bytes().len() > VALUE_BYTES_MAX;
@@ -142,7 +144,8 @@ impl Request {
             .any(|access| access.value.is_some_and(is_long) || access.expected.is_some_and(is_long))
     }
 
-    /// Returns whether the request names a binary key, or a range in bytes.
+    /// Returns whether the request names a binary (non-text) key, or a range whose bounds are given
+    /// as raw bytes.
     #[doc(hidden)]
     pub fn is_binary(&self) -> bool {
         self.view().any(|access| access.is_binary())

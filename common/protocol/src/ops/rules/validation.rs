@@ -70,8 +70,8 @@ impl Request {
         }
     }
 
-    /// Refuses a binary key as a lock's name, which must be text, or in a `watch`, which reports
-    /// only text keys.
+    /// Refuses a binary (non-text) key in the two places that support only text: as a lock's name,
+    /// and as the key of a `watch`.
     fn check_binary(&self) -> Result<(), Failure> {
         let Some(access) = self.view().only() else { return Ok(()) };
         let is_binary = matches!(access.keys, Keys::One(key) if key.is_binary());
@@ -123,9 +123,9 @@ impl Delete {
     }
 }
 
-/// Validates `acks`, the number of acknowledgements that the client asks for, for a write that only
-/// raft mode supports, such as a conditional one. Raft always waits for a majority, so only
-/// `majority` and the default of 1 are accepted.
+/// Validates `acks`, the requested number of acknowledgements, for a write that needs Raft, such as
+/// a conditional one. Raft always waits for a majority. So only `majority` is accepted, and 1
+/// because it is the default.
 fn check_acks(acks: Acks) -> Result<(), Failure> {
     match acks {
         Acks::Majority | Acks::Nodes(1) => Ok(()),
