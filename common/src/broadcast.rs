@@ -117,7 +117,8 @@ use crate::ops::served::BroadcastModeRequest;
 use crate::protocol::{Answer, RequestId};
 use crate::time::{Time, Timers};
 
-/// How many election timeouts a node looks for a ready member before it serves without one.
+/// How many election timeouts a starting node waits for a member from which it can fetch the keys.
+/// After that, it may begin to serve clients without those keys.
 pub const FOUND_PATIENCE: u32 = 10;
 
 /// The state of a node in broadcast mode: its copy of the keys, and what it knows of its peers.
@@ -140,8 +141,9 @@ pub(crate) struct BroadcastReplica {
     rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
-    /// A hash of the ids and incarnations of this node and its connected peers. Starting nodes
-    /// compare it to learn whether all members are connected with each other.
+    /// A hash of the ids and incarnations (start counts) of this node and its connected peers. If
+    /// all members report the same hash, a starting node knows that all are connected with each
+    /// other.
     mesh: u64,
     /// Whether this node's disk is full. That is only reported: broadcast writes don't use the
     /// disk.
@@ -150,14 +152,14 @@ pub(crate) struct BroadcastReplica {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BroadcastTimer {
-    /// Ends a starting node's wait for all members to connect. The node may then fetch the keys
-    /// from a connected peer, although some members are still absent.
+    /// Fires when a starting node has waited long enough for all members to connect. It may then
+    /// fetch the keys from a connected peer, although some members are still absent.
     MemberWait,
-    /// A node that is fetching a peer's keys, at startup or for a repair, repeats its request for a
-    /// chunk, or polls that peer.
+    /// Fires when a transfer of keys from a peer, at startup or for a repair, has not advanced in
+    /// time. This node then repeats its request for a chunk, or polls that peer.
     Retry,
-    /// This node sends repair data to one peer at a time. The current peer has stalled, so the next
-    /// one is served.
+    /// Fires when the peer that is fetching repair data from this node has stalled. Only one peer
+    /// is served at a time, so the node moves on to the next waiting peer.
     RepairTurn,
     /// A starting node has waited long enough for a member from which to fetch the keys. It may now
     /// serve clients without fetching them.
@@ -320,7 +322,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// How long a starting node waits for all members to connect before it begins its sync.
+    /// How long a starting node waits for all members to connect, before it fetches the keys from
+    /// one of those that have.
     fn member_wait_time(&self) -> Duration {
         self.config.heartbeat_interval * 3
     }

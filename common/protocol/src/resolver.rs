@@ -48,8 +48,8 @@ pub trait Resolvable {
 }
 
 impl Resolver {
-    /// Computes what readers see of `versions`. They may be in any order, but each dot must occur
-    /// only once.
+    /// Resolves a key's concurrent `versions` into what readers see. The versions may be in any
+    /// order, but no write id (dot) may occur twice.
     ///
     /// # Panics
     ///
@@ -64,7 +64,8 @@ impl Resolver {
         };
         View {
             value,
-            // Equal values are not a conflict, even if different writers stored them (L9).
+            // Equal values are not a conflict, even if different writers stored them (pitfall L9 in
+            // `spec/PROPERTIES.md`).
             conflict: self == Self::Siblings
                 && versions.iter().any(|version| version.bytes() != winner.bytes()),
             created: versions.iter().map(|version| version.counters().0).min().unwrap_or(0),
@@ -92,8 +93,8 @@ impl Resolver {
         }
     }
 
-    /// Returns whether this resolver, given a key's concurrent `versions`, shows readers exactly
-    /// the value that the write with the id `dot` stored.
+    /// Returns whether readers see exactly the value of the write with the id `dot`. That write
+    /// must be the one that this resolver picks among the key's concurrent `versions`.
     pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
@@ -119,8 +120,9 @@ fn shared(version: &impl Resolvable) -> Bytes {
     Bytes::from_owner(Arc::clone(version.bytes()))
 }
 
-/// Returns a counter's value: the sum of all nodes' shares, clamped to 64 bits. Versions that are
-/// not integers, written before the key was a counter, count as 0.
+/// Returns a counter's value, clamped to 64 bits. Each version holds one node's contribution, so
+/// the value is their sum. A non-integer version, written before the key became a counter, counts
+/// as 0.
 fn sum(versions: &[impl Resolvable]) -> i64 {
     let counts = versions.iter().filter_map(|version| integer(version.bytes()));
     let sum: i128 = counts.map(i128::from).sum();
@@ -145,10 +147,11 @@ pub fn integer(value: &[u8]) -> Option<i64> {
 struct ExactNumber {
     /// The integer part, rounded towards zero.
     whole: i128,
-    /// Orders numbers whose `whole` is equal. It holds the fractional part, or the entire float if
-    /// that is out of range for `whole`. The float is stored as the bits of its magnitude, negated
-    /// if it is negative. This keeps the order, because positive floats compare like their bits
-    /// (IEEE 754).
+    /// The tie-breaker for numbers with the same integer part (`whole`): the fractional part. For a
+    /// float too large for `whole`, it is the entire float.
+    ///
+    /// It is stored as the IEEE 754 bits of the absolute value, negated for a negative number.
+    /// These integers sort in the same order as the floats.
     rest: i64,
 }
 

@@ -35,8 +35,9 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// for a request.
 pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
-/// The maximum length of a request line. It fits the longest value and a second one of
-/// [`VALUE_BYTES_MAX`] in base64 (a put and its `if_value`), plus keys and options.
+/// The maximum length of a request line. It has room for two values in base64, as in a put with
+/// `if_value`, plus keys and options. One value may have the maximum length, and the other
+/// [`VALUE_BYTES_MAX`].
 pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The maximum JSON length of a value of [`VALUE_BYTES_MAX`]. This is the length of its base64,
@@ -46,8 +47,8 @@ pub const VALUE_JSON_BYTES_MAX: usize = base64(VALUE_BYTES_MAX);
 /// The maximum JSON length of a value of [`RAFT_VALUE_BYTES_MAX`].
 pub const RAFT_VALUE_JSON_BYTES_MAX: usize = base64(RAFT_VALUE_BYTES_MAX);
 
-/// The maximum size of a request in a log entry. A request's postcard encoding is shorter than the
-/// JSON line that it was parsed from.
+/// The maximum size of a request in a Raft log entry. Any request that fits into a JSON line also
+/// fits here, because the log's binary encoding (postcard) is shorter.
 pub const ENTRY_BYTES_MAX: usize = LINE_BYTES_MAX;
 
 /// The overhead of a frame between peers, in addition to the entries or versions that it carries.
@@ -60,8 +61,8 @@ pub const FRAME_BYTES_MAX: usize = ENTRY_BYTES_MAX + ENVELOPE_BYTES;
 /// records.
 pub const RAFT_RECORD_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 
-/// The maximum size of a snapshot's header, or of one of its items: a key with its value, or a
-/// write with its outcome.
+/// The maximum size of a snapshot's header, and of each item in a snapshot. An item is, for
+/// example, a key with its value, or a write with its result.
 pub const ITEM_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 /// The size at which causal mode stops adding writes to one commit to its log on disk. The last
@@ -76,23 +77,24 @@ pub const CAUSAL_RECORD_BYTES_MAX: usize = CAUSAL_COMMIT_BYTES + 4 * FRAME_BYTES
 /// encoding.
 pub const DOT_BYTES: usize = 20;
 
-/// The maximum length of a line that a node sends to a client. It has room for a causal key's value
-/// plus two concurrent values of maximum length. It also has room for a raft-mode watch event whose
-/// new and previous value have maximum length.
+/// The maximum length of a line that a node sends to a client. It has room for either of these:
+///
+/// - A read of a causal-mode key: its value and two concurrent values, all of maximum length.
+/// - A raft-mode watch event: a new and a previous value, both of maximum length.
 pub const ANSWER_BYTES_MAX: usize = LINE_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// The maximum length of a request id that is a string. Each answer repeats the id.
 pub const ID_BYTES_MAX: usize = 1_024;
 
-/// The maximum length of the text in a request field that has no limit of its own. Error messages
-/// quote such fields, and quoting a whole line would take the node half a second.
+/// The default length limit for the text of a request field. Error messages quote invalid fields,
+/// and quoting one as long as a whole request line would take the node half a second.
 pub const FIELD_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
 
 /// The maximum length of an error message. Longer messages are truncated.
 pub const MESSAGE_BYTES_MAX: usize = 2 * 1_024;
 
-/// The maximum overhead of an answer: its header, and the request id, in which JSON may escape each
-/// character with six bytes.
+/// The space that a reply needs for its header and the request id. The id may grow sixfold in JSON,
+/// if every character is escaped as `\u00XX`.
 #[doc(hidden)]
 pub const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
 
@@ -112,7 +114,8 @@ pub const LONG_LINES_MAX: usize = 16;
 
 /// The maximum number of list requests that a node processes at the same time.
 pub const LISTS_MAX: usize = 32;
-/// The share of [`NODE_BYTES_MAX`] that is reserved for each request that is listing keys.
+/// The memory that is budgeted for each running list request, as part of the node's total of
+/// [`NODE_BYTES_MAX`].
 const LIST_BYTES: usize = 2 * 1024 * 1024;
 
 /// The maximum number of large messages (frames) from peers that may wait for the node to process
@@ -126,11 +129,13 @@ pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 /// lag. The limit applies to each log.
 pub const LOG_KEPT_BYTES: usize = 32 * 1024 * 1024;
 
-/// The memory limit for remembering which keys have changed, for watch clients that read too slowly
-/// to be sent the changes at once. Broadcast mode has a separate budget of this size.
+/// The memory limit for tracking slow watch clients. For a client that can't keep up, the node
+/// remembers which keys have changed, to send them later. Broadcast mode has a separate budget of
+/// this size.
 pub const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum total size of the uncommitted entries in the Raft log (R15).
+/// The maximum total size of the uncommitted entries in the Raft log. Without it, a leader that has
+/// lost its majority would run out of memory (pitfall R15 in `spec/PROPERTIES.md`).
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The maximum size of the Raft entries that the leader has not yet synced to its disk. At this
@@ -138,8 +143,8 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// has sent and the follower has not yet synced.
 pub const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The maximum size of the table of recent clients, which detects repeated writes. The table counts
-/// towards the quota, and is part of each snapshot.
+/// The maximum size of the table of recent clients, which is used to deduplicate retried writes.
+/// The table counts towards the storage quota, and is part of each snapshot.
 pub const CLIENTS_BYTES_MAX: usize = 96 * 1024 * 1024;
 
 /// The maximum size of the write outcomes that are stored to answer repeated writes.
@@ -150,7 +155,8 @@ pub const OUTCOMES_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const NODE_BYTES_MAX: usize = 640 * 1024 * 1024;
 
 // The separate memory budgets must add up to less than the node's limit, leaving room for small
-// allocations. A peer's frame counts twice, because its buffer may be twice its length.
+// allocations. Messages from peers (frames) count double, because a frame's buffer may be twice as
+// large as its contents.
 const _: () = assert!(
     ASKED_BYTES_MAX
         + UNREAD_BYTES_MAX
@@ -170,8 +176,8 @@ pub const fn base64(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
 
-// An event must fit into a line: a key, in which JSON may escape each character with two bytes, its
-// value and its previous value.
+// A watch event must fit into one line to the client. It has a key, a value and a previous value.
+// JSON escaping may double the length of a text key.
 const _: () = assert!(2 * VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 1_024 < CONTENTS_BYTES_MAX);
 const _: () = assert!(
     2 * RAFT_VALUE_JSON_BYTES_MAX + KEY_JSON_BYTES_MAX + 2_048

@@ -37,7 +37,7 @@ pub struct EntryId {
     pub index: Index,
 }
 
-/// The leader's clocks when it proposed an entry.
+/// The time at which the leader proposed a Raft log entry, by two clocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The time in milliseconds on the Raft log's own clock, which advances only while the cluster
@@ -76,8 +76,9 @@ pub enum Match {
     },
 }
 
-/// How far a peer's term may be ahead of this node's. Real elections never get this far apart, and
-/// without a limit a faulty peer could exhaust all terms (R25).
+/// How far a peer's term may be ahead of this node's. Real elections never get this far apart.
+/// Without a limit, a faulty peer could send the highest term, and the next one would overflow
+/// (pitfall R25 in `spec/PROPERTIES.md`).
 const TERM_JUMP_MAX: u64 = 1 << 32;
 
 impl Term {

@@ -76,8 +76,8 @@ fn read_rfc3339(text: &str) -> Option<SystemTime> {
     if text[at..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
 
-/// Formats Unix milliseconds as an RFC 3339 time. Later times are clamped to the end of the year
-/// 9999.
+/// Formats Unix milliseconds as an RFC 3339 time. A time beyond the year 9999 is shown as the end
+/// of that year.
 pub fn show_unix_ms(unix_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(253_402_300_799_999));
     humantime::format_rfc3339_millis(time).to_string()

@@ -21,9 +21,9 @@ use crate::modes::{Mode, ModeTable};
 use crate::raft::message::NUMBER_MAX;
 use crate::{broadcast, causal};
 
-/// The TTL that a restore gives to a key's lease if that lease is missing from the backup. The
-/// operator is warned ([`Doubt::Leases`], whose text states this time), and an hour is enough to
-/// react.
+/// The TTL (one hour) of the substitute lease that a restored key gets if its own lease is missing
+/// from the backup. It gives the operator time to react to the warning [`Doubt::Leases`]. That
+/// warning's text says "an hour", so change both together.
 const UNKNOWN_LEASE_MS: u64 = 3_600_000;
 
 const INCONSISTENT: BackupError = BackupError::Damaged("its parts are inconsistent");
@@ -31,23 +31,23 @@ const INCONSISTENT: BackupError = BackupError::Damaged("its parts are inconsiste
 /// Builds the restored data in memory: loads a full backup, then applies the incremental backups
 /// after it.
 ///
-/// Invariant: the hash of the data equals the one in `summary`, unless the last incremental backup
-/// was applied only in part (`is_partial`).
+/// Invariant: the data has the hash recorded in `summary`, the header of the last applied backup.
+/// This does not hold if the restore stopped partway through a backup (`is_partial`).
 pub(super) struct RestoreAssembler {
     summary: Summary,
     store: Store,
     history: History,
     kept: Vec<Kept>,
     tables: BTreeMap<u64, Part>,
-    /// An order-independent hash of the restored leases, locks and other rows in `tables`: the
-    /// wrapping sum of their ids.
+    /// A checksum of the restored non-key rows (leases, locks and so on). It is the wrapping sum of
+    /// the rows' hashes, so their order does not matter.
     tables_hash: u64,
     /// Whether the last incremental backup was applied only in part, because the moment to restore
     /// lies within it.
     is_partial: bool,
-    /// The leases as of the end of an incremental backup that was applied only in part. Used if
-    /// that backup does not record when its leases were granted, because restored keys may need
-    /// them.
+    /// A fallback source of leases for a restore that stops partway through an incremental backup:
+    /// the leases at that backup's end. Needed if the backup does not record when each lease was
+    /// granted, because restored keys may be attached to them.
     later_leases: Vec<lease::Row>,
     causal: causal::store::Store,
     broadcast: broadcast::store::Store,
@@ -87,9 +87,9 @@ impl RestoreAssembler {
         &self.summary
     }
 
-    /// Applies the first `count` steps (changes in raft mode) of an incremental backup. If it has
-    /// fewer than `count` steps, applies all of it, including the keys in causal and broadcast
-    /// mode.
+    /// Applies an incremental backup, stopping after `count` steps. A step is one change of raft
+    /// mode's state. Pass a `count` above the number of steps to apply the whole backup, including
+    /// its keys in causal and broadcast mode.
     pub(super) fn add_section(
         &mut self,
         section: IncrementalBackupSection,
@@ -117,9 +117,9 @@ impl RestoreAssembler {
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
-        // The code below applies the state at the end of the incremental backup. A restore that
-        // stops earlier needs that only if a restored key's prefix is not yet listed as being in
-        // raft mode.
+        // Apply the rest of the incremental backup: its final leases, locks, mode rules and
+        // non-raft keys. A restore that stops partway gets here only if it needs the final mode
+        // rules, because the earlier rules put a restored raft key in another mode.
         if !is_marked {
             self.clear_tables_for(&summary.head);
         }
@@ -272,9 +272,9 @@ impl RestoreAssembler {
         Ok((contents, warning))
     }
 
-    /// Completes `leases` for a restore that stops within an incremental backup, using the leases
-    /// as of that backup's end. Updates the known leases, and adds those that restored keys are
-    /// attached to. Returns a warning if a key's lease is still missing.
+    /// Fills in `leases` when a restore stops partway through an incremental backup. The leases at
+    /// that backup's end replace their older versions, and supply any missing lease that a restored
+    /// key needs. A lease that is still missing gets a default TTL, and a warning is returned.
     fn add_later_leases(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
         let later = std::mem::take(&mut self.later_leases).into_iter();
         let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();
@@ -292,9 +292,9 @@ impl RestoreAssembler {
     }
 }
 
-/// Removes restored causal and broadcast keys whose prefix has since switched to another
-/// replication mode. Such keys are left over from an earlier incremental backup. The cluster must
-/// have deleted them, because the mode could not have changed otherwise.
+/// Removes restored causal and broadcast keys whose prefix is in another replication mode at the
+/// restored moment. They are stale leftovers from an earlier backup: the cluster must have deleted
+/// them before it could change the prefix's mode.
 fn drop_displaced(Contents { state, causal, broadcast, .. }: &mut Contents) {
     let is_in = |key: &Key, mode| state.modes.mode_of(key.as_str()) == mode;
     let displaced = causal.store.iter().filter(|(key, _)| !is_in(key, Mode::Causal));

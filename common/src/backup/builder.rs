@@ -56,13 +56,14 @@ pub struct Source {
     pub mode: Mode,
     /// When the data was copied from its source, in milliseconds since 1970.
     pub unix_ms: u64,
-    /// The latest revision in raft mode. A restored cluster continues far above it.
+    /// The source's latest raft-mode revision. A cluster that is restored from the backup starts at
+    /// a far higher revision.
     pub revision: u64,
     /// The revision at which the imported history begins: the builder is given every change from
     /// this revision on. `None` for a backup without history.
     pub floor: Option<u64>,
-    /// The index of the last Raft log entry that the source cluster had applied. A cluster that is
-    /// restored from the backup derives new lease ids from far higher indexes.
+    /// The index of the last Raft log entry that the source cluster had applied. Lease ids are
+    /// derived from log indexes, so a restored cluster starts far above this one.
     pub index: u64,
     /// The owner of all leases. If the cluster has access rules, only administrators can use a
     /// lease that has no owner.
@@ -102,8 +103,8 @@ pub struct Sibling {
 pub enum Item {
     /// Sets the replication mode of the keys with `prefix`.
     Mode { prefix: String, rule: Rule },
-    /// A version of a key in raft mode, or the value of a key in another mode. The value of a
-    /// counter is its sum.
+    /// A key with a value. In raft mode, this is one version in the key's history. In the other
+    /// modes, it is the key's current value; for a counter, the total over all nodes.
     Value(Entry),
     /// The removal of a key in raft mode, by a client or at the end of its lease.
     Removal { key: Key, revision: u64, is_expired: bool, author: Author },
@@ -112,7 +113,8 @@ pub enum Item {
     Siblings(Entry, Vec<Sibling>),
     /// A lease. After a restore, it expires in `remaining_ms` unless it is renewed.
     Lease { id: LeaseId, ttl_ms: u64, remaining_ms: u64 },
-    /// A claim to a lock. Claims are granted in the order of their tokens.
+    /// A client that holds or waits for the lock `name`. The lock is granted in the order of the
+    /// fencing tokens.
     Claim { name: Key, token: u64, claim: Claim },
 }
 
@@ -280,9 +282,8 @@ impl ImportedChange {
 /// Applies the imported changes to the store. Those from the revision `source.floor` on are also
 /// recorded in history.
 ///
-/// The age of a change in history is measured by the Raft log's clock. This function starts that
-/// clock at the time of the oldest change, so each change is as old after a restore as it was in
-/// the source.
+/// History measures the age of a change with the Raft log's clock (`log_ms`). That clock is set to
+/// zero at the oldest change, so that each change keeps the age that it had in the source.
 fn replay(
     state: &mut State,
     mut changes: Vec<ImportedChange>,
@@ -384,8 +385,8 @@ fn add_causal(
     let mut versions = BTreeMap::new();
     let mut last = Timestamp::default();
     for Sibling { value, dot, unix_ms } in siblings.into_iter().rev() {
-        // If this value was written in the same millisecond as the previous one, advance the hybrid
-        // clock's counter, so that their timestamps keep them in order.
+        // The values' timestamps must keep them in order. So if this value has the same millisecond
+        // as the previous one, increment the logical part of the hybrid timestamp.
         last = if last.unix_ms() == unix_ms { last.next() } else { Timestamp::of_ms(unix_ms) };
         let created = create_revision;
         let writes = version;

@@ -50,9 +50,9 @@ impl Source {
         }
     }
 
-    /// Writes the full or incremental backup that `options` requests. [`Self::check`] must have
-    /// accepted `options`. `then` is the node's data as of the previous backup that this client
-    /// received.
+    /// Writes the full or incremental backup that `options` requests. Call [`Self::check`] first.
+    /// `then` is the copy of the node's data from which this client's previous backup was written,
+    /// if there is one.
     ///
     /// # Errors
     ///
@@ -71,8 +71,9 @@ impl Source {
     }
 }
 
-/// Writes an incremental backup of `now`, with the changes after the revision `since`. `then` is
-/// the node's data as of the previous backup; if nothing has changed since, nothing is written.
+/// Writes an incremental backup with the changes after the revision `since`. `now` is the node's
+/// current data, and `then` is its data at the previous backup. Writes nothing if the data has not
+/// changed between the two.
 pub(super) fn write(
     now: &Contents,
     journal: Option<&Journal>,
@@ -129,16 +130,16 @@ fn changes_after<'a>(
     }
 }
 
-/// Returns the first items of an incremental backup. They bring the tables (leases, locks and other
-/// rows that are not keys) to their state just before `steps`. They are a difference against
-/// `then`, the previous backup, or against empty tables without one.
+/// Returns the items that open an incremental backup. They set the non-key rows (leases, locks and
+/// so on) to their state just before the changes in `steps`. Only the differences from the previous
+/// backup, `then`, are returned; without it, all rows are.
 fn first_rows(
     now: &Contents,
     steps: &[&JournalRowDelta],
     then: Option<&Contents>,
 ) -> Vec<BackupSectionItem> {
-    // Undo the steps, newest first. This maps the id of each row that they add or remove to the
-    // row's bytes before the first step, or to `None` if the row did not exist then.
+    // Find the rows as they were before the changes in `steps`, by undoing these newest first. The
+    // map has each affected row's id and its earlier bytes, or `None` if it did not exist.
     let mut changed: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
     for step in steps.iter().rev() {
         changed.extend(step.added.iter().map(|row| (xxh3_64(row), None)));
@@ -155,8 +156,8 @@ fn first_rows(
     items
 }
 
-/// Computes the fingerprint of the keys in raft mode at `revision`, by undoing the later changes.
-/// Returns `None` if that revision is compacted.
+/// Computes the hash and the last-change time that the raft-mode keys had at the past `revision`,
+/// by undoing the later changes. Returns `None` if that revision is compacted.
 fn fingerprint_at(now: &Contents, revision: u64) -> Option<KeysFingerprint> {
     let history = Some(&now.state.history).filter(|history| revision >= history.floor())?;
     let mut store = now.state.store.clone();

@@ -24,18 +24,19 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Finds the chains (each a full backup and the changes after it) among the file names of a
-    /// backup directory, oldest first.
+    /// Finds the backup chains among the file names of a backup directory, oldest first. A chain is
+    /// a full backup and the changes after it.
     ///
-    /// After a cluster's rollback, outdated chains are moved to a subdirectory. A copy of the
-    /// directory may have such a chain in both places, so a chain is omitted if `files` also lists
-    /// it as `SUBDIRECTORY/FILE`.
+    /// A chain that `files` also lists as `SUBDIRECTORY/FILE` is omitted as outdated. Such chains
+    /// are moved to a subdirectory after the cluster is rolled back, but a copy of the directory
+    /// may have them in both places.
     pub fn among(files: impl Iterator<Item = String>) -> Vec<Self> {
         Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    /// Finds the backup chains among the file names of a directory. Unlike [`Self::among`], it
-    /// includes chains that have lost their full backup, so that the loss can be reported.
+    /// Finds the backup chains among the file names of a directory, even those of which only the
+    /// incremental changes remain. [`Self::among`] skips those; this function lets the caller
+    /// report the missing full backup.
     pub fn traces_among(files: &[String]) -> Vec<Self> {
         Self::with_any(&["backup", "changes"], files)
     }
@@ -52,9 +53,9 @@ impl Chain {
         all.difference(&moved).copied().collect()
     }
 
-    /// Lists the files of a directory for [`Self::among`], including those in its `.replaced`
-    /// subdirectories. `read` must list the named subdirectory, or the directory itself for an
-    /// empty name.
+    /// Lists the files of a backup directory, as input for [`Self::among`]. Outdated backups in
+    /// `*.replaced` subdirectories are included as `SUBDIRECTORY/FILE`. `read(name)` must list that
+    /// subdirectory, and `read("")` the directory itself.
     ///
     /// # Errors
     ///
@@ -90,20 +91,22 @@ impl Chain {
         self.file("changes")
     }
 
-    /// The name of the file in which `backup --follow` records its progress on this chain (the
-    /// chain's *note*, a [`BackupChainProgress`]).
+    /// The name of the progress file of `backup --follow` for this backup chain. The file holds a
+    /// [`BackupChainProgress`].
     pub(super) fn note(self) -> String {
         self.file("followed")
     }
 
-    /// The names of the backup chain's files, in the order in which to delete them. In this order,
-    /// a half-deleted chain never looks damaged.
+    /// The names of the backup chain's files, in the order in which to delete them: progress file,
+    /// incremental changes, full backup. If the deletion is interrupted, the remaining files still
+    /// form a valid backup.
     pub(super) fn files(self) -> [String; 3] {
         [self.note(), self.changes(), self.full()]
     }
 
-    /// The name of the subdirectory for the backups that this chain supersedes, because the cluster
-    /// was rolled back and lost their revisions.
+    /// The name of the subdirectory to which older backups are moved if this chain is the first
+    /// after a cluster's rollback. They are moved because they have revisions that the cluster has
+    /// lost.
     pub(super) fn replaced(self) -> String {
         self.file("replaced")
     }
@@ -115,9 +118,9 @@ impl Chain {
     }
 }
 
-/// How far `backup --follow` has got with one chain (a full backup and the changes after it). It is
-/// stored as a line of JSON in a file beside the chain, called its *note*. Version 0.2.0 wrote no
-/// such files.
+/// The progress of `backup --follow` on one backup chain (a full backup and the changes after it).
+/// It is stored as one line of JSON in a `.followed` file beside the backup. Backups written by
+/// distdb 0.2.0 have no such file.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct BackupChainProgress {
     /// The length of the chain's file of changes.
@@ -129,12 +132,13 @@ pub(super) struct BackupChainProgress {
     /// written.
     pub(super) is_replaced: bool,
     /// When the full backup was taken, by the clock of the machine that runs `backup --follow`.
-    /// `None` if that clock was close to the leader's.
+    /// Recorded only if that clock disagreed with the leader's, so that one wrong clock can't make
+    /// the backup expire early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) own_ms: Option<u64>,
 }
 
-/// The most that is read of a note file. A real note is far shorter.
+/// The size limit for reading a progress file of `backup --follow`. A valid one is far shorter.
 const NOTE_BYTES_MAX: u64 = 4_096;
 
 impl BackupChainProgress {
@@ -152,11 +156,13 @@ impl BackupChainProgress {
     }
 }
 
-/// Like [`restore_moment`], but omits the warnings, and the name of a damaged file.
+/// Restores a backup directory to the revision or time `until`, or to its newest state. This is a
+/// simpler form of [`restore_moment`]: it returns no warnings, and its errors don't name the
+/// damaged file.
 ///
 /// # Errors
 ///
-/// Fails as [`restore_moment`] does, including when `open` fails.
+/// Fails if a needed file is damaged or can't be opened, or if the backups don't cover `until`.
 pub fn restore_from<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,
@@ -168,21 +174,20 @@ pub fn restore_from<R: Read>(
     }
 }
 
-/// A retention policy for a continuous backup, such as `24h:1h,30d:1d`: pairs of an age and a step
-/// (an interval), youngest first.
+/// A retention policy for a continuous backup: a list of `AGE:INTERVAL` pairs, youngest first.
 ///
-/// In this example, a full backup is taken every hour, and every moment of the last 24 hours can be
-/// restored. Beyond that, one state per day is kept, up to an age of 30 days.
+/// For example, `24h:1h,30d:1d` takes a full backup every hour, and can restore every moment of the
+/// last 24 hours. Beyond that, it keeps one state per day, up to an age of 30 days.
 ///
-/// Invariants: there is at least one pair; the ages increase; no step is zero.
+/// Invariants: there is at least one pair; the ages increase; no interval is zero.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keep(Vec<(Duration, Duration)>);
 
 /// Which files of a chain the retention policy no longer needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surplus {
-    /// Only the file of incremental changes is unneeded, and the full backup stays. The policy
-    /// never returns this, because the changes may hold a state that must be kept.
+    /// Delete the incremental changes, but keep the full backup. The retention policy never chooses
+    /// this, because a state that it must keep may exist only in those changes.
     Changes,
     All,
 }
@@ -208,8 +213,9 @@ impl Keep {
         self.0[0].1
     }
 
-    /// Returns the backup chains that the retention policy no longer needs, oldest first. A chain's
-    /// age counts from the start of the next chain, so the newest chain is always kept.
+    /// Returns the backup chains that the retention policy no longer needs, oldest first. A chain
+    /// (a full backup and its later changes) begins to age only when the next chain starts. So the
+    /// newest chain is always kept.
     pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
         let starts: Vec<_> =
             chains.iter().map(|chain| ClockReadings::new(chain.unix_ms, None)).collect();

@@ -21,7 +21,8 @@ use crate::ops::backup::{Backup, BackupMore, BackupPiece};
 use crate::ops::request::Request;
 use crate::time::{Time, millis};
 
-/// The temporary names of a full backup and of a note while they are being written.
+/// The temporary file names under which a full backup and a progress file are written, before they
+/// are renamed into place.
 const UNFINISHED: &str = "full.next.unfinished";
 const UNFINISHED_NOTE: &str = "full.note.unfinished";
 
@@ -30,8 +31,8 @@ const UNFINISHED_NOTE: &str = "full.note.unfinished";
 /// all of them at once.
 const PRUNED_MAX: usize = 3;
 
-/// The file operations that a [`Follower`] needs on its backup directory. Methods fail only with
-/// errors of the disk.
+/// The file operations that `backup --follow` ([`Follower`]) needs on its backup directory. The
+/// methods fail only on disk errors.
 pub trait Folder {
     /// Lists all files, including those in subdirectories, in the form that [`Chain::among`] takes.
     fn names(&self) -> io::Result<Vec<String>>;
@@ -81,7 +82,8 @@ pub enum Notice {
     Replaced(u64),
     #[error("the backups of revisions that the cluster has lost were moved to {0}")]
     Moved(String),
-    /// The follower's and the leader's clock differ by this many milliseconds.
+    /// The clock of the machine that runs `backup --follow` differs from the leader's by this many
+    /// milliseconds.
     #[error(
         "warning: the clocks of this machine and of the leader differ by {}; backups are kept \
          longer, and the times for --at are the leader's",
@@ -90,7 +92,8 @@ pub enum Notice {
     Clocks(u64),
 }
 
-/// Why [`Follower::step`] failed. The step may be retried on a new connection.
+/// Why one update of a continuous backup ([`Follower::step`]) failed. The update may be retried on
+/// a new connection.
 #[derive(Debug)]
 pub enum FollowError<E> {
     /// A request to the node has failed.
@@ -109,7 +112,7 @@ impl<E> From<io::Error> for FollowError<E> {
     }
 }
 
-/// A callback that sends a request on the follower's connection, and returns the node's answer.
+/// A callback through which `backup --follow` sends a request to a node, and gets the answer.
 pub type Ask<'a, E> = &'a mut dyn FnMut(Request) -> Result<Answer, E>;
 
 /// Writes the directory of a continuous backup.
@@ -120,14 +123,16 @@ pub struct Follower<F> {
     keep: Keep,
     /// Where the next incremental backup is appended; `None` if a new full backup is needed first.
     end: Option<BackupChainEnd>,
-    /// Whether the cluster was rolled back to an older copy, so that its history no longer
-    /// continues the newest backup.
+    /// Whether the cluster was found to be rolled back to an older copy of its data. Its changes
+    /// then can't be appended to the newest backup.
     is_replaced: bool,
-    /// When the last stored backup was requested, by the monotonic clock, and the cluster's time
-    /// that it carried, in Unix milliseconds. Used to estimate the cluster's current time.
+    /// A reference point for estimating the cluster's current time: the local monotonic time at
+    /// which the last stored backup was requested, and that backup's timestamp in Unix
+    /// milliseconds.
     clock: Option<(Time, u64)>,
-    /// The last reading of this machine's wall clock, in Unix milliseconds, and the monotonic time
-    /// at the next call of `step`. Together they give the wall-clock time at later calls.
+    /// A reference point for computing this machine's wall-clock time: a reading in Unix
+    /// milliseconds, and the matching monotonic time. The latter is `None` until the next call of
+    /// `step` fills it in.
     own_clock: (u64, Option<Time>),
     /// Whether expired backups have been deleted at least once since `backup --follow` started.
     has_pruned: bool,
@@ -138,8 +143,9 @@ pub struct Follower<F> {
 struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
-    /// When the full backup was taken, by this machine's clock. `None` if that clock was close to
-    /// the leader's.
+    /// When the full backup was taken, by the clock of the machine that runs `backup --follow`.
+    /// Recorded only if that clock disagreed with the leader's, so that one wrong clock can't make
+    /// the backup expire early.
     own_ms: Option<u64>,
     last: Summary,
     /// The length of the chain's file of changes.
@@ -147,11 +153,11 @@ struct BackupChainEnd {
 }
 
 impl<F: Folder> Follower<F> {
-    /// Opens a backup directory, to continue its newest chain if that is intact. `unix_ms` is the
+    /// Opens a backup directory, to continue its newest backup if that is intact. `unix_ms` is the
     /// current time by this machine's clock.
     ///
-    /// A full disk may have ended the last run. So expired chains are deleted before the first
-    /// write, as soon as the leader's time is known.
+    /// The previous run may have stopped because the disk was full. So expired backups are deleted
+    /// before anything is written, as soon as a node's reply gives the leader's time.
     ///
     /// # Errors
     ///
@@ -182,8 +188,8 @@ impl<F: Folder> Follower<F> {
         Ok(follower)
     }
 
-    /// Supplies a new reading of this machine's wall clock, which may have been corrected since the
-    /// last one. It counts as the time of the next call of [`Self::step`].
+    /// Updates this machine's wall-clock time, in case the system clock was corrected. `unix_ms` is
+    /// taken to be the time at which [`Self::step`] is called next.
     pub fn set_clock(&mut self, unix_ms: u64) {
         self.own_clock = (unix_ms, None);
     }
@@ -214,16 +220,17 @@ impl<F: Folder> Follower<F> {
         };
         let now_ms = self.clock.map_or(end.began_ms, |(at, ms)| ms + millis(now.since(at)));
         if end.bytes > 0 && now_ms.abs_diff(end.began_ms) >= millis(self.keep.step()) {
-            // Ask for a full backup of the same moment as the changes that were just stored. Then
-            // no revision is missing between those changes and the new full backup.
+            // A new full backup is due. Have the node write it from the same snapshot as the
+            // incremental backup that was just stored, so that no revision is missing between the
+            // two.
             self.add_full(Request::BackupMore(BackupMore { full: true }), now, send)?;
         }
         Ok(())
     }
 
-    /// Records on disk that the backup has all changes up to `until_ms`, by the leader's clock, as
-    /// the last [`Self::step`] found. A restore then knows that the cluster was idle since the last
-    /// change, and does not report a gap in the backup.
+    /// Records in the progress file that the backup is complete up to `until_ms`, by the leader's
+    /// clock. The last [`Self::step`] must have shown that. A restore can then tell an idle cluster
+    /// from a gap in the backup.
     ///
     /// # Errors
     ///
@@ -233,8 +240,9 @@ impl<F: Folder> Follower<F> {
         self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false, own_ms })
     }
 
-    /// Fetches an incremental backup from the node, and appends it to the newest file of changes.
-    /// Returns a notice if that is impossible, so that a new full backup is needed.
+    /// Fetches an incremental backup from the node, and appends it to the newest backup on disk.
+    /// Returns `Some(reason)` if the node can't continue that backup. The caller must then take a
+    /// new full backup.
     fn add_changes<E>(
         &mut self,
         now: Time,
@@ -286,8 +294,9 @@ impl<F: Folder> Follower<F> {
         let last = last.map_err(FollowError::Unreadable)?;
         let revision = last.head.revision;
         let began_ms = last.head.unix_ms;
-        // Full backups of the same revision are sorted by the time in their names. Give the new one
-        // the latest time, so that it sorts last even if a clock was set back.
+        // Backups are sorted by revision, then by the time in their file names. The new one must
+        // sort last even if a clock was set back. So date it after any existing backup of the same
+        // revision.
         let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
         let chain =
             Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |other| other.unix_ms + 1)) };
@@ -358,8 +367,9 @@ impl<F: Folder> Follower<F> {
         Ok(newest.map_or(Ok(()), |newest| self.close(&newest, full))?)
     }
 
-    /// Finishes the backup chain `scan`, which the full backup `next` follows. Records the final
-    /// length of its file of changes, so that a later truncation is detected.
+    /// Writes the final progress file of the backup chain `scan`, because the full backup `next`
+    /// starts a new chain. It records the length of the incremental changes, so that a later
+    /// truncation of their file is detected.
     fn close(&mut self, scan: &Scan, next: &Summary) -> io::Result<()> {
         let is_replaced = self.is_replaced || scan.note.is_replaced;
         let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
@@ -414,9 +424,11 @@ impl<F: Folder> Follower<F> {
     }
 }
 
-/// Checks by a trial restore whether the incremental backup `section` fits onto the chain that ends
-/// at `end`. This takes as much memory as a node. It is needed only if the headers can't tell:
-/// version 0.2.0 wrote `section` or its predecessor, or history has just been compacted.
+/// Checks by a trial restore whether the incremental backup `section` can be appended to the backup
+/// that ends at `end`.
+///
+/// This takes as much memory as a node, so it is used only if the headers lack the hashes to
+/// compare. That happens if distdb 0.2.0 wrote one of the two backups, or just after a compaction.
 fn can_restore_with(
     folder: &impl Folder,
     end: &BackupChainEnd,
@@ -439,7 +451,7 @@ fn piece<E>(send: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowErr
     }
 }
 
-/// A section that is being fetched from the node, piece by piece.
+/// A full or incremental backup that is being downloaded from a node, piece by piece.
 struct BackupSectionDownload<'a, E> {
     /// The part of the backup that has been downloaded, but not yet written to disk.
     bytes: Vec<u8>,

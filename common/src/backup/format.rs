@@ -47,12 +47,12 @@ const FORMAT: u16 = 1;
 const CHUNK_BYTES: usize = 64 * 1024;
 const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-// A backup's header frame must have room for one `JournalEntryPosition` per log entry in the node's
-// journal of recent changes. Each is five numbers of up to 10 bytes.
+// Checks that a backup's header fits into one frame (a compressed block). The header lists up to
+// `STEPS_MAX + 1` log positions (`JournalEntryPosition`). Each is five numbers of up to 10 bytes.
 const _: () = assert!((STEPS_MAX + 1) * 5 * 10 + CHUNK_BYTES < PLAIN_BYTES_MAX);
 
-/// If an unreadable backup file ends in at least this many zero bytes, a power cut is assumed to
-/// have interrupted the last write. Fewer zeros may just be the end of a damaged checksum.
+/// How many zero bytes an unreadable backup file must end in to count as torn by a power cut, and
+/// not as corrupt. A shorter run of zeros could just be the end of a damaged checksum.
 const TORN_ZEROS_MIN: u64 = 4;
 
 /// The size limit of a compressed frame. It has a margin, because incompressible data grows a
@@ -62,8 +62,8 @@ const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
 const ETCD_BLOCK_BYTES: u16 = 512;
 const ETCD_HASH_BYTES: usize = 32;
 
-/// Returns the zeros between a section of `length` bytes and the SHA-256, in a snapshot for etcd's
-/// clients.
+/// Returns the zero padding for a backup of `length` bytes that is served as an etcd snapshot.
+/// etcd's tools expect a multiple of 512 bytes, followed by a SHA-256.
 #[doc(hidden)]
 pub fn etcd_padding(length: u64) -> &'static [u8] {
     let missing = length.next_multiple_of(ETCD_BLOCK_BYTES.into()) - length;
@@ -85,7 +85,7 @@ pub enum BackupError {
     Format(u16),
     #[error("{1}; it is intact up to revision {0}, which --at {0} restores")]
     After(u64, Box<Self>),
-    /// The backup is intact, but does not have the requested moment.
+    /// The backup is intact, but does not cover the revision or time to restore.
     #[error("{0}")]
     Missing(String),
 }
@@ -96,7 +96,8 @@ impl From<io::Error> for BackupError {
     }
 }
 
-/// The header of a section, which describes the contents at the section's end.
+/// The header of a full or incremental backup. It describes the data as it is once that backup has
+/// been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub cluster: ClusterId,
@@ -110,8 +111,8 @@ pub struct Head {
     pub(super) history: (u64, u64),
     /// The clocks of causal mode: the vector clock, the Lamport clock and the hybrid logical clock.
     pub(super) causal: (VectorClock, u64, Timestamp),
-    /// For an incremental section, the revision at which the previous section ends; `None` for a
-    /// full one.
+    /// For an incremental backup, the revision at which the previous backup ends. `None` for a full
+    /// backup.
     pub(super) since: Option<u64>,
     /// Whether this backup section has a complete copy of the causal keys, the broadcast keys, and
     /// the table rows (leases, locks and so on). If false, it has only their differences from the
@@ -138,28 +139,30 @@ pub struct Summary {
 /// extend the file format, append a new structure after this one, which older readers ignore.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct BackupSectionMetadata {
-    /// Identifies the state of the raft-mode keys at the end of this backup section. The next
-    /// incremental section must have a matching `start`, unless its `start` is unknown.
+    /// Fingerprints of the raft-mode keys after (`end`) and before (`start`) this backup. An
+    /// incremental backup's `start` must match the previous backup's `end`. `start` is `None` if it
+    /// is unknown.
     pub(super) end: KeysFingerprint,
     pub(super) start: Option<KeysFingerprint>,
-    /// A hash of the leases, locks and other rows that are not keys. `others` is a hash of the keys
-    /// in causal and broadcast mode.
+    /// Two hashes of the backed-up data. `tables` covers leases, locks and other non-key rows.
+    /// `others` covers the keys in causal and broadcast mode.
     pub(super) tables: u64,
     pub(super) others: u64,
-    /// How long before this incremental backup the node's data was last seen to equal the previous
-    /// backup, by a monotonic clock; `None` if unknown.
+    /// The time since the node last took or checked for an incremental backup, by a monotonic
+    /// clock; `None` if unknown. All changes in this backup happened within that time.
     pub(super) interval_ms: Option<u64>,
     /// Whether the node made this backup without consulting a quorum, so that it may lack committed
     /// writes.
     pub(super) is_stale: bool,
-    /// The Raft log entries that changed leases, locks or other table rows in this incremental
-    /// backup, in order, each with its number of rows. The first element stands for the rows that
-    /// changed at an unknown earlier time.
+    /// Tells a point-in-time restore when this incremental backup's non-key rows (leases, locks and
+    /// so on) changed. Each element is one Raft log entry, in order, with the number of rows that
+    /// it changed. The first element is special: it counts the rows that changed at an unknown
+    /// earlier time.
     pub(super) marks: Vec<JournalEntryPosition>,
 }
 
-/// Identifies the state of the keys in raft mode at a revision, to check that two sections fit
-/// together.
+/// A fingerprint of the raft-mode keys at one revision. It is used to check that an incremental
+/// backup starts from the state in which the previous backup ends.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct KeysFingerprint {
     pub(super) keys: u64,
@@ -181,9 +184,9 @@ impl Summary {
         }
         let start = self.detail.as_ref().and_then(|detail| detail.start);
         let Some((start, end)) = start.zip(before.detail.as_ref().map(|detail| detail.end)) else {
-            // A hash of the keys is missing on one side, so the two backups can't be compared.
-            // Trust this one if it holds only differences: then the process that wrote it also
-            // wrote the previous one.
+            // One of the two backups has no hash of its keys to compare. If this backup holds only
+            // differences, accept it: a node writes differences only against a backup that the same
+            // process has sent. Otherwise the answer is unknown.
             return (!is_whole).then_some(true);
         };
         let times = start.changed_ms.zip(end.changed_ms);
@@ -207,7 +210,8 @@ pub struct Counts {
     pub rules: u64,
 }
 
-/// One item in the body of a section. The encoding is stored, so add variants only at the end.
+/// One data item of a full or incremental backup. Backup files store each variant by its index, so
+/// add variants only at the end.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum BackupSectionItem {
     /// A piece of raft mode's state: a key, a change in history, or a table row such as a lease or
@@ -244,7 +248,8 @@ impl BackedUpKeyChange {
     }
 }
 
-/// Writes one section: its head, its items in compressed frames, and the end marker.
+/// Writes one full or incremental backup: its header, its data in compressed blocks, and an end
+/// marker.
 pub(super) struct BackupSectionWriter<W> {
     out: W,
     chunk: Vec<u8>,
@@ -336,12 +341,12 @@ impl<R: Read> Reader<R> {
         self.offset
     }
 
-    /// Verifies the checksums of the next section, and returns its head; `None` at the end of the
-    /// file.
+    /// Reads through the next full or incremental backup in the file, verifying its checksums, and
+    /// returns its header. Returns `None` at the end of the file.
     ///
     /// # Errors
     ///
-    /// Fails if the section is unreadable, truncated or damaged.
+    /// Fails if that backup is unreadable, truncated or damaged.
     pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.skim_summary()?.map(|summary| summary.head))
     }
@@ -373,10 +378,11 @@ impl<R: Read> Reader<R> {
         Ok(summary)
     }
 
-    /// Reads the next section of a file that may still be growing, and passes its items to `each`.
+    /// Reads the next incremental backup from a file that may still be growing, and passes its
+    /// items to `each`.
     ///
-    /// Returns `None` at the end of the file, and at a torn tail: a partial section, followed by
-    /// nothing or by zeros. The items of a torn tail must be discarded.
+    /// Returns `None` at the end of the file, or if the last backup is only partly written (it
+    /// breaks off, or ends in zeros). The caller must then discard the items that it has received.
     pub(super) fn appended(
         &mut self,
         each: impl FnMut(BackupSectionItem),
@@ -396,9 +402,9 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Called after a read error: whether the error was caused by a tail of zeros in the backup
-    /// file, as a power cut can leave. Consumes those zeros. `section` is the offset of the section
-    /// that failed to read.
+    /// Returns whether a failed read of a backup ran into a tail of zeros, as a power cut can leave
+    /// at the end of the file. Consumes those zeros. `section` is the file offset at which the
+    /// unreadable backup starts.
     fn ends_in_zeros(&mut self, section: u64) -> io::Result<bool> {
         let failed = self.offset;
         let is_in_tail = |reader: &Self| reader.offset - reader.zeros < failed;
@@ -411,8 +417,8 @@ impl<R: Read> Reader<R> {
         self.offset - self.zeros > offset
     }
 
-    /// Checks that the file ends here, apart from the padding and hash of a snapshot for etcd's
-    /// clients.
+    /// Checks that the backup file has no more data. The trailer of a file from
+    /// `etcdctl snapshot save` (zero padding and a SHA-256) is allowed.
     ///
     /// # Errors
     ///

@@ -12,14 +12,15 @@ use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_
 use crate::identity::ClusterId;
 use crate::ops::keys::Moment;
 
-/// How many revisions a restored cluster skips if it can't derive its revision from the clock. The
-/// old cluster may have continued after the backup, and none of its fencing tokens may be issued
-/// again.
+/// How far a restored cluster advances its revision, if it can't derive a new one from the clock.
+/// Revisions serve as fencing tokens. The old cluster may have issued more of them after the
+/// backup, and those must not be issued again.
 pub const REVISION_GAP: u64 = 1 << 32;
 
-/// The bits of the cluster id that are kept when a broadcast-mode cluster is restored from a
-/// backup. Such a cluster has no revisions, so `backup --follow` uses these bits to recognize it as
-/// the old cluster's successor.
+/// The mask of the cluster id bits that a broadcast-mode cluster keeps when it is restored from a
+/// backup. `backup --follow` uses them to recognize the restored cluster as the old one's
+/// successor. Other clusters are recognized by a jump in their revision, which broadcast mode
+/// lacks.
 const INHERITED_ID_BITS: u64 = 0xffff_ffff;
 
 /// The result of restoring a backup.
@@ -29,14 +30,15 @@ pub struct Restored {
     /// The highest revision that the backed-up cluster is known to have reached. It may be later
     /// than the restored revision.
     pub reached: u64,
-    /// Whether the requested moment is in a gap of the backup, so that changes between these
-    /// contents and that moment may be missing.
+    /// Whether the backup has a gap at the time to restore. `contents` is then the last state
+    /// before the gap, and may lack later changes.
     pub is_before_gap: bool,
 }
 
 impl Restored {
-    /// Returns a warning if `until` is a time, and the restored history shows that a clock was set
-    /// back.
+    /// Returns a warning that a restore by time may have picked the wrong state, because the
+    /// restored history shows that a clock was set back. Returns `None` if no clock was, or if
+    /// `until` is not a time.
     #[doc(hidden)]
     pub fn clock_doubt(&self, until: Option<Moment>) -> Option<Doubt> {
         let set_back = self.contents.state.history.set_back();
@@ -99,8 +101,9 @@ pub fn restore_moment<R: Read>(
         None => replay_chain(newest, None, &open).map_err(Into::into),
     };
     match first_try {
-        // A backup file is damaged. Search the whole directory again, verifying every file: another
-        // chain of backups may have the requested moment, or the newest intact state.
+        // A backup file is damaged. Search the whole directory again, this time verifying every
+        // file. Another full backup and its changes may still cover the requested point, or, if
+        // none was requested, give the newest intact state.
         Err(RestoreError::Damage(damage)) if !matches!(damage.error, BackupError::After(..)) => {
             let later = Moment::Revision(u64::MAX);
             match seek_and_replay(chains, until.unwrap_or(later), true, &open) {
@@ -135,9 +138,10 @@ fn seek_and_replay<R: Read>(
     }
     let (stop, mut warnings) = found?;
     let chain = scans[stop.chain].chain;
-    // Version 0.2.0 may have appended an incremental backup that does not continue the previous
-    // one, such as after a rollback. Only the hash at its end reveals that, and this restore may
-    // stop earlier. So verify the whole chain.
+    // distdb 0.2.0 could append an incremental backup that does not continue the previous one, for
+    // example after the cluster was rolled back. Only the hash at the end of that backup reveals
+    // this, and a point-in-time restore may stop before checking it. So verify all backups of the
+    // chain first.
     if warnings.iter().any(|warning| matches!(warning, Doubt::Tables(_)))
         && let Err(damage) = verify_chain(chain, open)
         && matches!(damage.error, BackupError::After(good, _) if good < stop.point.revision)
@@ -162,8 +166,9 @@ fn is_replaced(scan: &Scan) -> bool {
     scan.note.is_replaced
 }
 
-/// Removes and returns the damage that prevents restoring beyond the backup chain `scans[chain]`.
-/// It is either in that chain's own file of changes, or in the next chain's full backup.
+/// Takes the error of the damaged file that keeps a restore from going past `scans[chain]`, if
+/// there is one. That file is either this backup chain's incremental changes, or the next chain's
+/// full backup.
 fn take_damage(scans: &mut [Scan], chain: usize) -> Option<Damage> {
     let own = scans[chain].damage.take();
     own.or_else(|| scans.get_mut(chain + 1).filter(|next| next.ends.is_none())?.damage.take())
@@ -206,9 +211,11 @@ fn replay_chain<R: Read>(
     Ok((restored, warnings))
 }
 
-/// Applies the incremental backups in `changes` to the full backup in `parts`. `stop`, if given,
-/// has the number of restore points to apply, and the requested revision or time. Each step of an
-/// incremental backup is a restore point, and so is its end.
+/// Applies the incremental backups in `changes` to the full backup that is loaded in `parts`.
+///
+/// `stop` is `None` to apply them all. For a point-in-time restore, it is the number of restore
+/// points to advance, and the requested revision or time. There is a restore point after each step
+/// (change) of an incremental backup, and one at its end.
 fn replay(
     mut parts: RestoreAssembler,
     changes: impl Read,
@@ -220,8 +227,8 @@ fn replay(
         let good = parts.summary().head.revision;
         let section = IncrementalBackupSection::read(&mut changes, parts.summary());
         let Some(section) = section.map_err(|error| good_up_to(good, error))? else {
-            // The file has ended. If a restore point was requested, an earlier search found it in
-            // this file, so the file has since been truncated or deleted.
+            // End of file. That is an error if `stop` is set: an earlier pass found the point to
+            // stop at in this file, so the file must have been truncated or deleted since.
             stop.map_or(Ok(()), |_| Err(BackupError::Truncated))?;
             break;
         };
@@ -236,9 +243,9 @@ fn replay(
         // Report the requested revision. The last restored change may have a lower one, because not
         // every revision changes a key.
         Some((_, Moment::Revision(revision))) => state.revision = revision,
-        // Version 0.2.0 dated a full backup by the node's clock, which may have been behind the
-        // leader's. The backup may then be newer than its date, so refuse it if it has a change
-        // after the requested time.
+        // distdb 0.2.0 dated a full backup by the node's clock, which may have been behind the
+        // leader's. So the backup may hold changes from after its own date. Refuse it if it has a
+        // change after the requested time.
         Some((_, Moment::UnixMs(unix_ms))) if !has_leaders_time => {
             if let Some(later) = state.history.first_behind(unix_ms) {
                 let why =
@@ -257,13 +264,17 @@ fn good_up_to(revision: u64, error: BackupError) -> BackupError {
     if is_damage { BackupError::After(revision, Box::new(error)) } else { error }
 }
 
-/// Returns the id for a cluster that is restored from `contents`. `draw` is a random number.
+/// Returns the id for a cluster that is restored from `contents`, made from the random number
+/// `draw`. A cluster without a Raft log keeps the low 32 bits of its old id, so that
+/// `backup --follow` can recognize it.
 pub fn successor(contents: &Contents, draw: u64) -> ClusterId {
     let kept = if contents.mode.has_log() { 0 } else { INHERITED_ID_BITS };
     ClusterId(contents.cluster.0 & kept | draw & !kept)
 }
 
-/// Whether `cluster`, which is at `revision`, may have been restored from a backup of `other`.
+/// Whether `cluster`, which is at `revision`, may have been restored from a backup of the cluster
+/// `other`. A restore leaves one of two signs: a very high revision, or an id that shares its low
+/// bits with the old id.
 pub(super) fn may_succeed(cluster: ClusterId, revision: u64, other: ClusterId) -> bool {
     revision >= REVISION_GAP || (cluster.0 ^ other.0) & INHERITED_ID_BITS == 0
 }

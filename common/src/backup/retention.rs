@@ -23,8 +23,9 @@ impl ClockReadings {
         Self { earliest_ms: leader_ms.min(own_ms), latest_ms: leader_ms.max(own_ms) }
     }
 
-    /// Returns the later of this moment's two clock readings, ignoring a reading that is in the
-    /// future by both clocks of `now`. Returns `None` if both are ignored.
+    /// Returns the latest plausible time of this past event, which two clocks have dated. A reading
+    /// is implausible if it is later than both clocks' readings in `now`. Returns `None` if both
+    /// are implausible.
     fn latest_by(self, now: Self) -> Option<u64> {
         [self.latest_ms, self.earliest_ms].into_iter().find(|reading| *reading <= now.latest_ms)
     }
@@ -38,9 +39,9 @@ pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings)
     for (at, start) in starts.iter().enumerate() {
         let from_ms = start.latest_by(now).map(|_| start.earliest_ms);
         reached_ms = reached_ms.max(start.latest_by(now).unwrap_or(0));
-        // A backup chain covers the time until the next one begins. If both clocks were set back,
-        // the next chain may seem to begin too early. So end this chain at the first later one that
-        // starts at or after `reached_ms`, the latest start so far.
+        // Find when this backup chain ends: normally, when the next one starts. But after the
+        // clocks were set back, the next chain's date is too early, and this one would expire too
+        // soon. So skip chains dated before `reached_ms`, the latest start so far.
         let mut later = starts[at + 1..].iter().filter_map(|next| next.latest_by(now));
         let Some(to_ms) = later.find(|next_ms| *next_ms >= reached_ms) else { continue };
         if !is_needed(keep, from_ms.unwrap_or(0), to_ms, now.earliest_ms) {
@@ -53,8 +54,8 @@ pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings)
 /// Whether the retention policy `keep` needs a backup chain that covers the times `from_ms..to_ms`.
 fn is_needed(keep: &Keep, from_ms: u64, to_ms: u64, now_ms: u64) -> bool {
     let age = Duration::from_millis(now_ms.saturating_sub(to_ms));
-    // The policy keeps the state at each multiple of `step` since 1970. Test whether the backup
-    // covers such a time.
+    // The retention policy keeps one state per interval `step`: the one at each multiple of `step`
+    // in Unix time. Test whether `from_ms..to_ms` contains such a multiple.
     let has_step = |step: Duration| from_ms.div_ceil(millis(step)) < to_ms.div_ceil(millis(step));
     let mut spans = keep.spans().iter().enumerate();
     spans.any(|(at, (age_max, step))| age <= *age_max && (at == 0 || has_step(*step)))

@@ -5,8 +5,8 @@ use std::io::Read;
 use crate::backup::format::{BackupError, BackupSectionItem, Reader, Summary};
 use crate::kv::journal::JournalEntryPosition;
 
-/// Keys in causal and broadcast mode are backed up as periodic copies, twice a second. If two
-/// copies are further apart than this, the backup of those keys counts as interrupted.
+/// The longest time between two backups of the causal and broadcast keys that still counts as
+/// continuous coverage. These keys are not backed up change by change, but copied twice a second.
 const COPY_INTERVAL_MS_MAX: u64 = 2_000;
 
 /// How much of the state a backup can restore for a span of time.
@@ -15,11 +15,11 @@ pub enum Cover {
     /// Every moment can be restored. Keys in causal and broadcast mode are as of their last copy,
     /// which is at most two seconds older.
     Exact,
-    /// Every moment can be restored for raft mode. Keys in causal and broadcast mode get their
-    /// values from an earlier time.
+    /// Raft mode's state can be restored to every moment of this period. Keys in causal and
+    /// broadcast mode can't: they are restored from an earlier copy.
     Raft,
-    /// Every moment can be restored only for the keys in raft mode. Leases, locks and everything
-    /// else get their state from an earlier time.
+    /// Only the keys in raft mode can be restored to every moment of this period. Leases, locks and
+    /// all other data are restored from an earlier copy.
     RaftKeys,
     /// Every moment can be restored, but the backup was taken from a node that may have lagged.
     /// Changes after the last one that this node had may be missing.
@@ -35,7 +35,8 @@ pub enum Cover {
 }
 
 impl Cover {
-    /// Whether the backup may lack changes of keys in this span.
+    /// Whether the backup has a hole in this period of time, so that changes of keys may be
+    /// missing.
     pub(super) fn is_missing(self) -> bool {
         matches!(self, Self::Gap | Self::Damaged)
     }
@@ -47,9 +48,9 @@ impl Cover {
 pub(super) struct IncrementalBackupSection {
     pub(super) summary: Summary,
     pub(super) cover: Cover,
-    /// The items that bring the leases, locks and other table rows to their state at the start of
-    /// this incremental backup. `None` if the backup does not record when those rows changed; they
-    /// are then all in `rest`.
+    /// The items to apply before `steps`. They set the non-key rows (leases, locks and so on) to
+    /// their state at the start of this incremental backup. `None` if the backup does not record
+    /// when those rows changed. All rows are then in `rest`, which is applied last.
     pub(super) first: Option<Vec<BackupSectionItem>>,
     pub(super) steps: Vec<RestoreStep>,
     pub(super) rest: Vec<BackupSectionItem>,

@@ -59,7 +59,8 @@ pub enum Doubt {
     Reused,
     #[error("the backup was made with --read stale; what was written after {} may be missing", show_unix_ms(*.0))]
     Stale(u64),
-    /// The file with this name is shorter than the follower has recorded.
+    /// The backup file with this name is shorter than the length that `backup --follow` recorded
+    /// for it.
     #[error(
         "{0} is shorter than when backup --follow last wrote it; the newest changes are missing"
     )]
@@ -78,23 +79,23 @@ pub(super) struct RestorePointSearch {
     /// `next` is the restore point after it.
     found: Option<RestorePoint>,
     next: Option<RestorePoint>,
-    /// Earlier restore points that also match the requested time, because a clock was set back and
-    /// that time occurred twice. `rival` is detected from the exact times of Raft log entries.
-    /// `recent_rival` is detected from the estimated times after the last entry.
+    /// Earlier restore points that match the requested time too, because a clock was set back and
+    /// that time occurred twice. `rival` is set when a Raft log entry's exact timestamp shows this.
+    /// `recent_rival` is set when only an estimated time after the last entry shows it.
     rival: Option<RestorePoint>,
     recent_rival: Option<RestorePoint>,
     has_passed_entry: bool,
-    /// When the keys in causal and broadcast mode were last backed up, as of the restore point
-    /// `found`. Warnings quote this time.
+    /// The time of the last copy of the causal and broadcast keys at or before the restore point
+    /// `found`. A restore gets these keys from that copy, so its warnings report this time.
     copied_ms: u64,
     entry_ms: u64,
     /// The time of the previous restore point, used to detect that a clock was set back. `set_back`
     /// is the last such jump that was detected.
     last_ms: u64,
     set_back: Option<ClockSetBack>,
-    /// The state of this search just before it found that the cluster had been rolled back. Saved
-    /// only if the history before the rollback has the requested revision, which the later history
-    /// may lack.
+    /// The search's result in the history that a rollback of the cluster discarded. Saved if that
+    /// history has the requested revision, as a fallback in case the history after the rollback
+    /// lacks it.
     abandoned: Option<Box<Self>>,
 }
 
@@ -154,8 +155,9 @@ impl RestorePointSearch {
         self.has_passed_entry = false;
     }
 
-    /// Records a restore point that is later than the requested revision or time. It shows whether
-    /// the backup covers the requested moment, or has a gap there.
+    /// Handles a restore point that lies after the requested revision or time. It can't be the
+    /// search's result, but it shows whether the backup covers the requested point or has a gap
+    /// there.
     fn on_later_stop(&mut self, stop: RestorePoint) {
         let next = self.next.get_or_insert(stop);
         let has_jumped = matches!(self.until, Moment::UnixMs(_))
@@ -167,9 +169,9 @@ impl RestorePointSearch {
         self.has_passed_entry |= stop.is_entry;
     }
 
-    /// Decides which history to restore from if the cluster was rolled back. Call it after all
-    /// restore points were added. The history after the rollback is chosen if it has the requested
-    /// revision. Returns a warning if both histories have it.
+    /// Chooses between the histories before and after a rollback of the cluster, which may use the
+    /// same revision numbers. Prefers the later history if it has the requested revision, and
+    /// returns a warning if both have it. Call this after all restore points were added.
     pub(super) fn choose_history(&mut self) -> Option<Doubt> {
         let abandoned = self.abandoned.take()?;
         if self.open_end().is_none() {
@@ -206,9 +208,9 @@ impl RestorePointSearch {
         let mut warnings = Vec::new();
         let rival = self.recent_rival.or(self.rival);
         if let Some(RestorePoint { chain, point: Point { revision: first, .. }, .. }) = rival {
-            // The requested time occurred twice. Fail only if both occurrences are in the same
-            // backup chain. If this failed across chains too, one log entry dated in the future
-            // would make all later backups useless.
+            // A clock was set back, so the requested time occurred twice. Within one backup chain,
+            // refuse to guess. Across chains, only warn: otherwise a single log entry dated in the
+            // future would make all later backups unusable.
             if chain == found.chain && first != last {
                 return missing(format!(
                     "a clock was set back, so that time may mean revision {first} or {last}; give \
@@ -229,8 +231,9 @@ impl RestorePointSearch {
             (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
             (None, _, _) => None,
         });
-        // A backup from a lagging node may lack writes. No warning is needed if it has a log entry
-        // after the requested moment, because the node then had all earlier entries too.
+        // Warn if the backup came from a node that may have lagged, because it may lack writes. If
+        // it has a log entry from after the requested time, nothing is missing: the node had all
+        // earlier entries too.
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
             warnings.push(Doubt::Stale(self.entry_ms));

@@ -2,9 +2,11 @@
 
 use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
-/// Two consecutive restore points that are further apart than this form a *leap*: either the
-/// cluster was idle, or the clock jumped ahead. If the backup later resumes after a gap, at a time
-/// within the leap, then the clock had jumped. The gap is then reported from the start of the leap.
+/// A longer interval between two consecutive restore points may mean that the clock jumped ahead,
+/// though the cluster may just have been idle.
+///
+/// The jump is confirmed if the backup later resumes, after a gap, at a time inside that interval.
+/// The gap is then reported from the start of the interval.
 const LEAP_MS: u64 = 2_000;
 
 /// Whether two consecutive restore points are more than [`LEAP_MS`] apart, which may mean that the
@@ -13,15 +15,16 @@ pub(super) fn is_leap(from: Point, to: Point) -> bool {
     to.unix_ms.saturating_sub(from.unix_ms) > LEAP_MS
 }
 
-/// Collects the restore points of a backup, in order, into spans of time.
+/// Builds the list of time periods that a backup can or can't restore. It is given the backup's
+/// restore points in order, and merges neighbours with the same coverage.
 #[derive(Default)]
 pub(super) struct RestorableSpans {
     all: Vec<Span>,
-    /// The time of the last Raft log entry seen in the backup, and the index in `all` of the time
-    /// span that contains it.
+    /// The timestamp of the last Raft log entry seen in the backup, and the index of its period in
+    /// `all`. Times recorded after it are estimates, which the next entry may correct.
     entry: (u64, usize),
-    /// The places where the clock may have jumped ahead: each restore point that is more than
-    /// [`LEAP_MS`] before the next one, with that next point's time.
+    /// The intervals in which the clock may have jumped ahead, because consecutive restore points
+    /// are more than [`LEAP_MS`] apart. Each is the earlier point and the later point's time.
     leaps: Vec<(Point, u64)>,
     last: Option<Point>,
 }

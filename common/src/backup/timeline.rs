@@ -25,13 +25,15 @@ pub struct Damage {
     pub error: BackupError,
 }
 
-/// The result of reading the files of one chain.
+/// The result of reading and checking one backup chain: a full backup and the incremental backups
+/// after it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Scan {
     pub chain: Chain,
-    /// The headers of the chain's full backup and of its last intact backup, which may be the same
-    /// one. `None` if the full backup is damaged.
+    /// The headers of the first and the last intact backup in this chain. The first is the full
+    /// backup; without intact incremental backups, so is the last. `None` if the full backup is
+    /// damaged.
     pub ends: Option<(Summary, Summary)>,
     /// The length of the intact part of the chain's file of changes.
     pub bytes: u64,
@@ -49,8 +51,9 @@ pub struct Point {
 }
 
 /// A period of time, from `from` to just before `to`, and how much of the cluster's state the
-/// backup can restore for it. Periods overlap only if a clock was set back; the one whose [`Cover`]
-/// restores less then applies.
+/// backup can restore for it.
+///
+/// Periods overlap only if a clock was set back. Where they do, the worse [`Cover`] applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub cover: Cover,
@@ -64,8 +67,8 @@ pub(super) struct RestorePoint {
     pub(super) point: Point,
     /// The backup chain that contains this restore point, as an index into the scanned chains.
     pub(super) chain: usize,
-    /// How many restore points must be replayed after the chain's full backup to reach this one.
-    /// Each step of an incremental backup counts as one, and so does its end.
+    /// The position of this restore point in its backup chain, where the full backup is 0. It rises
+    /// by one for each step (change) of an incremental backup, and by one for that backup's end.
     pub(super) count: usize,
     /// Whether the restore point's time is exact, like that of a Raft log entry. If false, it is
     /// the node's estimate.
@@ -149,8 +152,9 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         self.count = 0;
         self.is_stale = full.is_stale();
         if cover != Cover::Exact {
-            // If the node may have lagged, don't treat the time of its full backup as exact.
-            // Changes that it had not yet received may have earlier times.
+            // This full backup does not continue the previous one, so it adds a restore point of
+            // its own. Its time is exact (`is_entry`) unless the node may have lagged. A lagging
+            // node may lack changes from before that time.
             let unix_ms = unix_ms.max(changed_ms.unwrap_or(0));
             let is_entry = !self.is_stale;
             self.entry_ms = if is_entry { self.entry_ms } else { 0 };
@@ -161,9 +165,9 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
 
     /// Calls `each` for the restore point at the end of a full or incremental backup.
     ///
-    /// If the backup's time is far before that of the last log entry, the leader's clock was set
-    /// back, and the time is reported as exact. This does not apply to backups of version 0.2.0,
-    /// which were dated by another clock.
+    /// A backup's own time is normally only an estimate. But if it is far before the last log
+    /// entry's time, the leader's clock was set back, and it is reported as exact. Backups written
+    /// by distdb 0.2.0 are exempt, because the leader's clock did not date them.
     fn end(&mut self, Summary { head, detail, .. }: &Summary, cover: Cover) {
         let is_leaders =
             |detail: &BackupSectionMetadata| head.since.is_none() || !detail.marks.is_empty();
@@ -181,8 +185,9 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         let chain = scan.chain;
         let mut last = first.clone();
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
-        // Read the progress file, which records the expected length of the changes, last. `backup
-        // --follow` deletes it first, so backups that are just being deleted don't look truncated.
+        // Read the progress file only after the changes, whose expected length it records.
+        // `backup --follow` may be deleting this backup right now, and deletes the progress file
+        // first. In this order, deleted changes are never mistaken for damage.
         scan.note = BackupChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,
@@ -257,9 +262,9 @@ impl Scan {
         }
     }
 
-    /// Whether the file of incremental changes is shorter than the length that `backup --follow`
-    /// has recorded for it. For the newest chain this is not damage, because the directory may have
-    /// been copied while it was being written.
+    /// Whether the file of incremental changes is shorter than `backup --follow` recorded in its
+    /// progress file. For the newest backup this does not count as damage: the directory may have
+    /// been copied while the file was growing.
     pub fn is_short(&self) -> bool {
         self.bytes < self.note.bytes
     }
@@ -272,12 +277,12 @@ impl Scan {
         self.ends.as_ref().is_some_and(|(_, last)| state(last) == state(next))
     }
 
-    /// Ends this backup chain at the next chain's full backup, `next`. Returns what can be restored
-    /// of the time between the two.
+    /// Finishes checking this backup chain, given the full backup `next` that starts the following
+    /// one. Returns what can be restored of the time between the two.
     ///
-    /// An ended chain is no longer being written, so a file of changes that is shorter than
-    /// recorded now counts as damage. A partly written tail does too, unless the chain ends with
-    /// the same data as `next`.
+    /// Nothing writes to this chain any more, so an incomplete file of changes counts as damage.
+    /// One case is harmless: a partly written tail, if the intact part already ends with the same
+    /// data as `next`.
     fn close(&mut self, next: Option<&Summary>) -> Cover {
         let is_linked = next.is_some_and(|next| self.leads_to(next));
         if self.damage.is_none() && (self.is_short() || self.is_torn && !is_linked) {

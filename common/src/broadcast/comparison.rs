@@ -38,23 +38,24 @@ use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 use crate::time::Time;
 
-/// The first protocol version in which nodes compare their copies. From the same cluster version
-/// on, they also drop tombstones.
+/// The version that introduces two features. Peers that speak this protocol version compare their
+/// copies of the keys. Once the whole cluster is at this version, nodes also drop tombstones.
 pub(super) const VERSION: u32 = 5;
 
-/// Tombstones can be dropped only after a round in which the members compare their keys. After this
-/// many election timeouts without a round or a change of connections, a node begins a round just
-/// for that purpose.
+/// How many election timeouts a node with tombstones waits before it starts a comparison of the
+/// members' keys just to drop them. Tombstones can only be dropped after such a comparison. Any
+/// other comparison, or a change of connections, restarts the wait.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
 
-/// A round of comparing the members' keys that lasts this many election timeouts indicates a
-/// backlog of writes. The round's result then no longer counts as proof that the copies are equal.
+/// After this many election timeouts, a round of comparing the members' keys is too old to prove
+/// that their copies are equal. A round that slow indicates a backlog of writes.
 const LATE_TIMEOUTS: u32 = 5;
 
 /// The most tombstones that are dropped in one batch, before the node handles other work.
 const DROPS_MAX: usize = 5_000;
 
-/// This node's state in the rounds in which the members compare their copies.
+/// This node's state for checking that all members have the same keys. The check runs in numbered
+/// rounds, in which the members hash a consistent snapshot and compare the hashes.
 #[derive(Debug, Default)]
 pub(super) struct ComparisonRounds {
     /// The number of the latest comparison round that this node has begun or heard of.
@@ -65,8 +66,8 @@ pub(super) struct ComparisonRounds {
     outcome: Option<RoundOutcome>,
     /// When this node began or joined the last round of comparing keys.
     begun_at: Option<Time>,
-    /// When this node last joined a round of comparing keys, or restarted the comparison. The wait
-    /// for a round that drops tombstones counts from here.
+    /// When this node last joined a round of comparing keys, or restarted the comparison. If that
+    /// is long enough ago, the node starts a round so that it can drop its tombstones.
     quiet_since: Time,
     /// The Lamport clock up to which tombstones may be dropped. A comparison of the members' keys
     /// has shown that no member still has a value that these tombstones deleted.
@@ -75,8 +76,9 @@ pub(super) struct ComparisonRounds {
     pub(super) drops_tombstones: bool,
 }
 
-/// An unfinished round of comparing the members' keys. This node still waits for some peer's first
-/// heartbeat of the round (its *mark*, the marker of a Chandy-Lamport snapshot).
+/// A round of comparing the members' keys, for which this node is still collecting its
+/// Chandy-Lamport snapshot. The snapshot is complete once every peer's marker has arrived: a
+/// heartbeat with the round's number.
 #[derive(Debug)]
 struct OpenRound {
     /// The snapshot whose hash is compared with the peers': this node's store when it joined the
@@ -126,8 +128,8 @@ impl ComparisonRounds {
         self.agreed_clock = 0;
     }
 
-    /// Whether two copies are equal. In a cluster that drops tombstones, only the values are
-    /// compared, because the members drop their tombstones at different moments.
+    /// Whether two nodes' hashes show equal copies of the keys. If the cluster drops tombstones,
+    /// the tombstone hashes are ignored, because each member drops them at a different moment.
     fn are_equal(&self, one: CopyHashes, other: CopyHashes) -> bool {
         one.values == other.values && (self.drops_tombstones || one.tombstones == other.tombstones)
     }
@@ -151,8 +153,8 @@ impl BroadcastReplica {
         self.rounds.drops_tombstones = version >= VERSION;
     }
 
-    /// A hash of the store that is the same on nodes with equal copies, whichever tombstones they
-    /// have dropped.
+    /// A hash of this node's keys, for comparing it with other nodes. It leaves out tombstones if
+    /// the cluster drops them, because each node does so at a different moment.
     pub(crate) fn state_hash(&self) -> u64 {
         if self.rounds.drops_tombstones { self.store.hashes().values } else { self.store.hash() }
     }
@@ -167,11 +169,12 @@ impl BroadcastReplica {
         }
     }
 
-    /// Restarts the check of whether the members have equal keys. Abandons the current round. A
-    /// peer's copy now counts as equal only if its last reported hash matches this node's.
+    /// Discards what this node has concluded from comparing its keys with its peers', and abandons
+    /// the current comparison round. Only peers whose last reported hash matches this node's still
+    /// count as equal.
     ///
-    /// Called after a change that the other nodes have not seen: of a link, of a peer's readiness,
-    /// or of this node's keys.
+    /// Call it after a change that the other nodes have not seen: a connection opens or closes, a
+    /// node's readiness changes, or this node has merged a peer's keys.
     pub(super) fn restart_comparison(&mut self, now: Time) {
         self.rounds.abandon();
         self.rounds.quiet_since = now;
@@ -215,9 +218,9 @@ impl BroadcastReplica {
             return;
         }
         self.links.get_mut(from).expect("it was just heard").verify();
-        // The peer's values equal this node's. Forget the writes that were missed from it only if
-        // the tombstones match too. A missed deletion may show only as a tombstone, which this node
-        // must still fetch because an absent member needs it.
+        // The peer has the same live keys as this node. But the writes missed from it count as
+        // repaired only if the tombstones match too. A missed deletion may have left just a
+        // tombstone, which this node must still fetch to pass it on to an absent member.
         if report.hashes == self.store.hashes() {
             self.links.clear_missed_writes(from);
         }
@@ -286,9 +289,9 @@ impl BroadcastReplica {
         self.are_all_present() && self.links.iter().all(|(_, link)| is_equal(link))
     }
 
-    /// Joins the latest round of comparing keys: takes a snapshot of the store, and announces this
-    /// to the peers in a heartbeat. If this node can't compare now, the heartbeat says that it is
-    /// done with the round.
+    /// Joins the latest round of comparing the members' keys: takes a snapshot of the store, and
+    /// announces that in a heartbeat. A node that can't compare now takes no snapshot. Its
+    /// heartbeat reports the round as finished, so that peers don't wait for it.
     fn join_round(&mut self, now: Time, effects: &mut Effects) {
         self.rounds.begun_at = Some(now);
         self.rounds.quiet_since = now;
@@ -332,11 +335,12 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns the Lamport clock up to which tombstones may be dropped: the lowest clock with which
-    /// any member joined the comparison round. `own` is this node's result of that round.
+    /// Returns the Lamport clock up to which tombstones may be dropped, given `own`, this node's
+    /// result of a round of comparing keys. It is the lowest clock with which any member joined
+    /// that round.
     ///
-    /// Returns `None` if the cluster does not drop tombstones, or unless every member reports the
-    /// same values and member list as `own`.
+    /// Returns `Some` only if the cluster drops tombstones, and every member has reported the same
+    /// live keys and the same member list as `own`.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
         if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
             return None;
@@ -361,10 +365,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether the comparison of keys with the ready peer `link` needs no further heartbeats.
+    /// Whether this node can stop sending heartbeats to the ready peer `link`, as far as comparing
+    /// their keys is concerned.
     ///
-    /// This is also true while this node merges a peer's keys. It can't compare during a merge,
-    /// which may take minutes on a slow link.
+    /// It can also stop while it is merging a peer's keys. No comparison is possible until the
+    /// merge ends, which may take minutes on a slow link.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
         !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()

@@ -17,9 +17,9 @@ use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
-/// A flag on a node's copy of the keys: the copy may be incomplete, because some node began to
-/// serve clients without finding a member to fetch the keys from. The fields identify that node and
-/// its incarnation.
+/// A flag that says that a node's copy of the keys may be incomplete. It arises when a node begins
+/// to serve clients without having found a member to fetch the keys from, and spreads to nodes that
+/// copy its keys. The fields identify that first node and its incarnation (start count).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Doubt {
     pub node: NodeId,
@@ -31,9 +31,9 @@ impl BroadcastReplica {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }
 
-    /// If this node's copy is flagged as possibly incomplete (a [`Doubt`]), begins to merge the
-    /// keys of each ready peer that does not have the same flag. A failed merge is tried again at
-    /// the next heartbeat.
+    /// Tries to complete this node's keys if they are flagged as possibly incomplete (a [`Doubt`]).
+    /// It begins to merge the keys of each ready peer, except peers with the same flag, which stems
+    /// from the same incomplete copy. A failed merge is retried at the next heartbeat.
     pub(super) fn consider_doubt(&mut self, now: Time, effects: &mut Effects) {
         if self.sync.doubt.is_none() || self.sync.is_under_way() {
             return;
@@ -49,7 +49,8 @@ impl BroadcastReplica {
     }
 
     /// Updates the flag that this node may lack keys (its [`Doubt`]), after it has merged the keys
-    /// of the peer `donor`. `theirs` is that peer's flag when the merge began.
+    /// of the peer `donor`. `theirs` is that peer's flag when the merge began. A starting node
+    /// inherits it. A ready node keeps the smaller of the two, so `None` clears its flag.
     pub(super) fn update_doubt_after_merge(&mut self, donor: NodeId, theirs: Option<Doubt>) {
         self.sync.doubt = if self.ready { self.sync.doubt.min(theirs) } else { theirs };
         if let Some(link) = self.links.get_mut(donor) {

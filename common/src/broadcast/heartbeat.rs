@@ -45,8 +45,10 @@ impl BroadcastReplica {
     }
 
     /// Handles a peer's connection or disconnection: updates the hash of this node's connections,
-    /// and restarts the comparison of keys with the peers. A newly connected peer, `new`, is sent a
-    /// heartbeat at once, because that must precede all writes to it.
+    /// and restarts the comparison of keys with the peers.
+    ///
+    /// `new` is the peer that has just connected, if any. It is sent a heartbeat before any write,
+    /// so that it learns from which write number on it receives this node's writes.
     pub(super) fn on_links_changed(
         &mut self,
         now: Time,
@@ -64,13 +66,14 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns two hashes: of the heartbeat fields that peers must acknowledge, and of this node's
-    /// member list. When either changes, the peers need a new heartbeat.
+    /// Returns two hashes that show when the peers need a new heartbeat. The first covers the
+    /// heartbeat fields that peers must acknowledge, and the second this node's member list.
     pub(crate) fn state(&self) -> (u64, u64) {
         (digest(&self.heartbeat()), self.roster.hash)
     }
 
-    /// The digest of the last heartbeat from `peer`; 0 if there was none on the current link.
+    /// A hash of the last heartbeat received from `peer`, with which this node acknowledges it. 0
+    /// if none has arrived on the current connection.
     pub(crate) fn state_of(&self, peer: NodeId) -> u64 {
         self.links.get(peer).map_or(0, |link| link.digest)
     }
@@ -149,8 +152,8 @@ fn digest(beat: &Heartbeat) -> u64 {
     xxhash_rust::xxh3::xxh3_64(bytes.as_flattened())
 }
 
-/// Returns the `mesh` of a heartbeat: a hash of `connected`, which lists the sender and its
-/// connected peers.
+/// Hashes the set of a node and its connected peers, for the `mesh` field of its heartbeats. Nodes
+/// that are all connected with each other get the same hash.
 pub fn mesh_of(connected: &BTreeMap<NodeId, Incarnation>) -> u64 {
     let bytes = postcard::to_stdvec(connected).expect("a map of numbers has no unsized part");
     xxhash_rust::xxh3::xxh3_64(&bytes)

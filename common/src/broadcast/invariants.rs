@@ -26,14 +26,15 @@ impl BroadcastReplica {
 
     fn check_while_ready(&self) -> Result<(), &'static str> {
         let has_session = self.sync.is_under_way();
-        // A repair needs a session that fetches a peer's keys. A session may exist without a
-        // repair: a node that is stopping ends its repair, but keeps the session.
+        // While a repair runs, a transfer of keys from a peer (a session) must be under way. The
+        // reverse need not hold: a node that is shutting down ends its repair, but leaves the
+        // transfer open.
         require(has_session || self.sync.repair.is_none(), "a running repair has a session")?;
         require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
     }
 
-    /// Checks that nothing depends on the keys of a node that is not ready, because that node may
-    /// still clear its store.
+    /// Checks the invariants of a node that does not serve clients yet. It may still clear its
+    /// store, so it must not have begun any work that relies on its keys.
     fn check_before_ready(&self) -> Result<(), &'static str> {
         require(self.number == 0, "only a ready node writes")?;
         require(self.deletions.is_empty(), "only a ready node deletes a prefix")?;

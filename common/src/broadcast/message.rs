@@ -28,9 +28,9 @@ pub enum Message {
         number: u64,
         write: Write,
     },
-    /// Reports the sender's state, including the number of its latest write. From the first
-    /// heartbeat on a connection, the receiver learns that all writes after that number will reach
-    /// it directly.
+    /// Reports the sender's state, including the number of its latest write. The first heartbeat on
+    /// a connection also marks where the stream of writes starts: all writes with higher numbers
+    /// are sent on this connection.
     Heartbeat(Heartbeat),
     /// All members that the sender knows, and all that were removed.
     Members(Members),
@@ -41,7 +41,8 @@ pub enum Message {
         session: u64,
         /// The position of the requested chunk within this transfer of keys, counted from 0.
         chunk: u64,
-        /// The last key of the previous chunk.
+        /// The requested chunk starts after this key, the last one of the previous chunk. `None`
+        /// for the first chunk.
         after: Option<Key>,
     },
     /// A chunk of the sender's keys, in answer to a `SyncRequest`.
@@ -60,14 +61,15 @@ pub enum Message {
     /// it instead of `Heartbeat` once it serves clients and has seen a write, but only to peers
     /// that know protocol version 5.
     Compare(Heartbeat, ComparisonReport),
-    /// A message of an incremental repair. Sent only to peers whose greeting has announced support.
+    /// A message of an incremental repair, in which a node fetches only the groups of keys that
+    /// differ from a peer's. Sent only to peers that announced support for it in the handshake.
     Repair(RepairMessage),
 }
 
 /// The state that a node regularly reports to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The number of the sender's latest write in this incarnation.
+    /// The sequence number of the sender's latest write, counted since the sender last started.
     pub number: u64,
     /// The sender's Lamport clock.
     pub clock: u64,
@@ -76,11 +78,12 @@ pub struct Heartbeat {
     /// A hash of the members that the sender knows. If it differs from the receiver's, the receiver
     /// sends back its own members.
     pub members: u64,
-    /// A hash of the sender and the peers it is connected with, with their incarnations. It is
-    /// equal on all nodes only if each is connected with all others.
+    /// A hash of the ids and incarnations (start counts) of the sender and its connected peers. If
+    /// all nodes report the same hash, each is connected with all others.
     pub mesh: u64,
     pub disk_full: bool,
-    /// Set if the sender may lack keys because it began to serve while a member was absent.
+    /// Set if the sender's copy of the keys may be incomplete. That happens when a node begins to
+    /// serve clients while a member that may have had the keys is absent.
     pub doubt: Option<Doubt>,
 }
 
@@ -133,8 +136,8 @@ pub struct SyncChunk {
     pub chunk: u64,
     /// The sender's Lamport clock.
     pub clock: u64,
-    /// For each node, including the sender: how many of that node's writes the sender had received
-    /// or knew to be lost. Filled only in the first chunk of a transfer.
+    /// How far the sender had got in each node's stream of writes, including its own. Writes known
+    /// to be lost count too. Filled only in the first chunk of a transfer.
     pub heard: BTreeMap<NodeId, Heard>,
     /// The peers that the sender was connected with, other than the receiver. Filled only in the
     /// first chunk of a transfer.
@@ -146,17 +149,19 @@ pub struct SyncChunk {
 /// How many of one node's writes another node has received or knows to be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
-    /// The incarnation of the writer. Its write numbers begin again at each start.
+    /// Which run of the writing node the counts refer to. A node numbers its writes from 1 again
+    /// after each restart.
     pub incarnation: Incarnation,
-    /// All writes up to this number have arrived, or never will.
+    /// The highest write number that is accounted for: each write up to it has either arrived or is
+    /// lost.
     pub number: u64,
     /// How many of the writer's first `number` writes never arrived.
     pub missed: u64,
 }
 
 impl Message {
-    /// Whether the message's numbers are within bounds. Only a faulty node exceeds them, and its
-    /// numbers must not reach the receiver's Lamport clock.
+    /// Whether the clocks and counters in this message are small enough to be real. Only a faulty
+    /// peer sends larger ones, and the receiver must not adopt them into its Lamport clock.
     pub fn is_plausible(&self) -> bool {
         match self {
             Self::Write { number, write } => *number < CLOCK_PEER_MAX && is_plausible(write),

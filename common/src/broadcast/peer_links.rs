@@ -27,14 +27,16 @@ pub(super) struct BroadcastPeer {
     /// Set if the peer reports that it may lack keys. That happens when a node begins to serve
     /// clients while a member that may have had the keys is absent.
     pub(super) doubt: Option<Doubt>,
-    /// Whether this node has merged the peer's keys since the peer began to report its current
-    /// `doubt`, the flag that it may lack keys.
+    /// Whether this node has already merged the peer's keys, so that it need not do so again to
+    /// fill possible gaps in its own. Reset when the peer's `doubt` (its flag that it may lack
+    /// keys) changes.
     pub(super) is_merged: bool,
-    /// The digest of the peer's last heartbeat.
+    /// A hash of the last heartbeat received from the peer, with which this node acknowledges it.
     pub(super) digest: u64,
     /// The hash of the last heartbeat of this node that the peer has acknowledged.
     pub(super) acknowledged: u64,
-    /// Whether the peer's release is new enough to compare copies.
+    /// Whether the peer's protocol version is new enough to compare hashes of its keys with this
+    /// node.
     pub(super) compares: bool,
     /// Whether the peer understands the messages of an incremental repair.
     pub(super) repairs_incrementally: bool,
@@ -42,7 +44,8 @@ pub(super) struct BroadcastPeer {
     /// Whether the hash of the peer's keys, when the peer last reported it, differed from the hash
     /// of this node's keys.
     pub(super) had_other_hash: bool,
-    /// The last comparison round for which the peer's outcome was compared with this node's.
+    /// The number of the last round of comparing keys in which this peer's hash was checked against
+    /// this node's. It ensures that each round is evaluated only once.
     pub(super) evaluated_round: u64,
     pub(super) agreement: CopyAgreement,
     pub(super) backoff: RepairBackoff,
@@ -160,9 +163,9 @@ impl BroadcastPeers {
         self.heard.get(&peer).map_or(0, |heard| heard.missed)
     }
 
-    /// Records the arrival of write `number` of `peer`, and returns how many writes it skips.
-    /// Returns `None` if the write must be ignored: it is a duplicate, or arrived after a later
-    /// write.
+    /// Records that the write with the sequence number `number` has arrived from `peer`. Returns
+    /// how many writes were missed between the previous one and this one. Returns `None` if the
+    /// write must be ignored: it is a duplicate, or arrived after a later write.
     pub(super) fn record_write(&mut self, peer: NodeId, number: u64) -> Option<u64> {
         let heard = self.counts_of_connected(peer)?;
         if number <= heard.number {
@@ -185,7 +188,8 @@ impl BroadcastPeers {
         missed
     }
 
-    /// Returns the write counts of a connected peer, which start at zero for each incarnation.
+    /// Returns the counts of the writes received and missed from `peer`, or `None` if it is not
+    /// connected. The counts start again at zero when the peer restarts.
     fn counts_of_connected(&mut self, peer: NodeId) -> Option<&mut Heard> {
         let incarnation = self.links.get(&peer)?.incarnation;
         let fresh = Heard { incarnation, number: 0, missed: 0 };
@@ -196,12 +200,12 @@ impl BroadcastPeers {
         Some(heard)
     }
 
-    /// Lowers the counts of missed writes after this node has merged the keys of a peer (the
-    /// *donor*): a write that the donor had is no longer missing here.
+    /// Lowers this node's counts of missed writes after it has merged the keys of another node, the
+    /// donor. A write that the donor had is no longer missing here.
     ///
-    /// `before` has this node's counts when the transfer began, and `theirs` has the donor's. If
-    /// this node's store `was_cleared` for the transfer, this node adopts the donor's counts for
-    /// peers that are not connected.
+    /// `before` has this node's counts when the transfer began, and `theirs` has the donor's.
+    /// `was_cleared` says that this node emptied its store for the transfer. It then adopts the
+    /// donor's counts for peers that are not connected.
     pub(super) fn deduct_supplied_writes(
         &mut self,
         before: &BTreeMap<NodeId, Heard>,
@@ -220,9 +224,9 @@ impl BroadcastPeers {
             let Some(before) = before.get(peer) else { continue };
             if [theirs.incarnation, before.incarnation] == [ours.incarnation; 2] {
                 let still_missed = theirs.missed + before.number.saturating_sub(theirs.number);
-                // Writes that were missed since the transfer began stay missing. The subtraction
-                // saturates, because a merge with another peer may have lowered the count
-                // meanwhile.
+                // The transfer can't be assumed to include writes that were missed after it began,
+                // so they still count as missed. The subtraction saturates, because a merge with
+                // another peer may have lowered `ours.missed` meanwhile.
                 let missed_since = ours.missed.saturating_sub(before.missed);
                 ours.missed = missed_since + (ours.missed - missed_since).min(still_missed);
             }

@@ -22,10 +22,11 @@ use crate::value::Value;
 /// its conditions.
 pub const STEPS_MAX: usize = 512;
 
-/// The maximum number of steps in a transaction in which no step returns keys or has `keep_value`,
-/// from cluster version 4 on. Such a step costs no more than its own JSON, in work and in result
-/// size, so it is safe to allow more of them than [`STEPS_MAX`]. The limit is enough to replace
-/// 10,000 keys by others.
+/// The higher step limit for a transaction with only plain steps, which return no keys and don't
+/// use `keep_value`. It applies from cluster version 4 on.
+///
+/// The work and the result of a plain step are bounded by the size of its own JSON. So it is safe
+/// to exceed [`STEPS_MAX`]. The limit is enough to delete 10,000 keys and put 10,000 others.
 #[doc(hidden)]
 pub const PLAIN_STEPS_MAX: usize = crate::sizes::TRANSACTION_STEPS_MAX;
 
@@ -55,7 +56,8 @@ request_struct! {
     }
 }
 
-/// A condition that must hold for each key of a range. An empty range counts as one missing key.
+/// A condition of a transaction, which must hold for each key of a range. If the range has no keys,
+/// the condition is tested once, as for a key that does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Comparison {
@@ -101,8 +103,8 @@ pub struct Transacted {
     pub results: Vec<StepDone>,
     /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether the request was a retry: an earlier request had the same id in its `request` or
-    /// `once` field.
+    /// Whether this request was a retry of an earlier one, recognized by the same id in its
+    /// `request` or `once` field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -112,7 +114,8 @@ pub struct Transacted {
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum StepDone {
     Put {
-        /// The key before the put, if the step has `previous`. The page is empty for a new key.
+        /// The key as it was before the put, if the step asked for it with `previous`. The page is
+        /// empty if the key did not exist.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous: Option<Page>,
     },
@@ -209,8 +212,8 @@ impl Transaction {
 }
 
 impl Comparison {
-    /// Creates the condition that, for each key in `span`, the property that `target` names has
-    /// `relation` to the value in `target`.
+    /// Creates a condition on each key in `span`. `target` names a property of the key and the
+    /// value to compare it with. `relation` is the comparison operator.
     pub fn new(span: Span, relation: Relation, target: Target) -> Self {
         Self { span, relation, target }
     }

@@ -43,8 +43,8 @@ impl Invite {
         check_ttl(self.ttl_ms)
     }
 
-    /// Builds the invitation to join the cluster that this request creates at the time `now`.
-    /// `number` orders the invitations: later ones have higher numbers.
+    /// Builds the invitation to join the cluster that this request asks for. It expires `ttl_ms`
+    /// after `now`. `number` is its sequence number: later invitations have higher ones.
     pub fn made(&self, number: u64, now: Stamp) -> Invitation {
         let Self { name, uses, ttl_ms, observer: is_observer, verifier } = self.clone();
         let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
@@ -106,16 +106,17 @@ pub struct OpenInvitation {
     pub invitation: InvitationId,
     /// The node name that the invitation is restricted to, if any.
     pub name: Option<NodeName>,
-    /// How many more nodes may join; `None` if they are not counted.
+    /// How many more nodes may join with this invitation; `None` if the cluster does not count
+    /// uses.
     pub uses_left: Option<usize>,
     /// When the invitation expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 
 impl OpenInvitations {
-    /// Lists the invitations in `all` with which a node can still join at `now`. Entries of `all`
-    /// that represent a cluster secret are omitted. `are_counted` says whether the cluster tracks
-    /// how often an invitation was used.
+    /// Lists the invitations with which a node can still join at `now`. Cluster secrets are stored
+    /// in `all` too, but are not listed. `are_counted` says whether the cluster counts how often
+    /// each invitation was used.
     pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
         let open =
             all.iter().filter(|entry| !entry.is_secret() && entry.closed(now, None).is_none());

@@ -81,8 +81,9 @@ fn check_stored_once(branch: &[Step]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Converts one operation of a `txn` to a step. Fails if the operation has conditions, `acks`, a
-/// context or a read level of its own.
+/// Converts one operation of a `txn` request to a transaction step. Fails if the operation sets an
+/// option that is only allowed outside a `txn`: conditions, `acks`, a causal context or a read
+/// level.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a txn takes no others, and never will")]
 fn step_of(op: &Request) -> Result<Step, Failure> {
     let (takes, plain, step) = match op.clone() {

@@ -13,10 +13,11 @@ pub const URLS_MAX: usize = 16;
 /// The maximum length of a client URL. It leaves room for a host name of up to 253 bytes.
 pub const URL_BYTES_MAX: usize = 512;
 
-/// To set a member's client URLs, a user needs `write` permission on this key name.
+/// The key name that access rules use to control who may set a member's client URLs. Setting them
+/// needs `write` permission on this name.
 ///
-/// Clients connect to these URLs, so not every writer may set them. A permission of its own lets a
-/// gateway set them without being an administrator.
+/// Clients connect to these URLs, so not every writer may set them. With a separate permission, a
+/// gateway can set them without being an administrator.
 pub const URLS_RIGHT: &str = "distdb/client-urls";
 
 request_struct! {

@@ -10,8 +10,8 @@ use crate::ops::request::Request;
 pub use crate::ops::request::feature::VersionGatedFeature;
 use crate::ops::transaction::STEPS_MAX;
 
-/// A request argument that needs a later cluster version than its operation, with a test of whether
-/// a request uses it.
+/// An entry in the table of request arguments that were introduced in a later cluster version than
+/// their operation. `is_used_by` tests whether a request uses the argument.
 struct VersionGatedArgument {
     feature: VersionGatedFeature,
     is_used_by: fn(&Request) -> bool,
@@ -105,8 +105,8 @@ impl Request {
     pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
         let request = self.unwrapped();
         let operation = self.operation_feature();
-        // Consider only arguments that need a higher cluster version than the operation itself. So
-        // on a tie, the `version` error names the operation.
+        // Look only at arguments that need a higher cluster version than the operation does. If
+        // both need the same version, the client's error message should name the operation.
         let mut newer =
             FEATURES.iter().take_while(|gated| gated.feature.version > operation.version);
         let newest = newer

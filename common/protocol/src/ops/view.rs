@@ -26,13 +26,13 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
-    /// What the request itself may change, not counting its key accesses. `answer`, too, leaves out
-    /// the keys that those accesses return.
+    /// The request's impact apart from the keys that it writes, which `may_cause` adds. Likewise,
+    /// `answer` is the shape of the reply apart from the keys that it returns.
     effect: RequestImpact,
     answer: ReplyShape,
     pub server: RequestAnswerer,
-    /// The lease that the request acts on, such as one that it renews. Leases to which it attaches
-    /// keys are in [`KeyAccess::lease`] instead.
+    /// The lease that the request operates on, for example to renew or revoke it. A put's lease is
+    /// not recorded here, but in [`KeyAccess::lease`].
     pub lease: Option<LeaseUse<'a>>,
 }
 
@@ -75,8 +75,8 @@ pub enum ReplyShape {
 /// Which part of the system can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestAnswerer {
-    /// The request works in any replication mode. The mode of its keys, or else of the cluster,
-    /// handles it.
+    /// The request works in any replication mode. It is handled by the mode of its keys, or by the
+    /// cluster's mode if it has no keys.
     Any,
     /// Only raft mode can answer the request.
     Raft,
@@ -88,7 +88,8 @@ pub enum RequestAnswerer {
 #[derive(Debug, Clone, Copy)]
 pub enum LeaseUse<'a> {
     Id(LeaseId),
-    /// The lease of a lock claim, given by the lock's name and the claim's token.
+    /// The lease with which a client holds or waits for a lock. The fields are the lock's name and
+    /// that client's fencing token.
     Claim(&'a Key, u64),
 }
 
@@ -219,8 +220,8 @@ impl<'a> View<'a> {
         self.try_each(|access| if predicate(access) { Err(()) } else { Ok(()) }).is_err()
     }
 
-    /// Returns whether the request's impact may be `effect` or larger. Storing a key counts as
-    /// `Growth`, and removing one as `Change`.
+    /// Returns whether the request may have at least the impact `effect`, in the order `None` <
+    /// `Change` < `Growth`. Storing a key counts as `Growth`, and removing a key as `Change`.
     #[inline]
     pub fn may_cause(&self, effect: RequestImpact) -> bool {
         let of = |access: KeyAccess<'_>| match access.action {
@@ -231,8 +232,9 @@ impl<'a> View<'a> {
         self.effect >= effect || self.any(|access| of(access) >= effect)
     }
 
-    /// Returns the largest or slowest kind of answer that the request may get. Returning one key
-    /// makes it at least `Long`, and returning a prefix or a range at least `List`.
+    /// Returns the largest or slowest kind of answer that the request may get. A request that
+    /// returns one key gets at least `ReplyShape::Long`. One that returns a prefix or a range gets
+    /// at least `ReplyShape::List`.
     #[inline]
     pub fn answer(&self) -> ReplyShape {
         let mut answer = self.answer;

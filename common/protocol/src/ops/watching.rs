@@ -21,13 +21,13 @@ use crate::sizes::{self, CONTENTS_BYTES_MAX};
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// The replication modes among the watched keys that keep no history of changes. For each such
-    /// mode, the watch first sends every existing key as a put event. All but the last of these
-    /// initial lines have `more` set.
+    /// The replication modes for which the watch starts by sending every existing key as a put
+    /// event. These are the modes of the watched keys that keep no history of changes. For each
+    /// mode, all of these initial lines but the last have `more` set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
-    /// The replication mode whose revision numbers the watch reports; `None` for raft mode. In the
-    /// other modes, each node has its own revision numbers.
+    /// The replication mode that this watch's revisions belong to; `None` means raft mode. Outside
+    /// raft mode, revisions are local to each node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// The node's current revision.
@@ -51,13 +51,13 @@ pub enum WatchLine {
         /// The changes of keys, in the order in which they were made. Each key occurs at most once.
         events: Events,
         revision: u64,
-        /// Whether the next line continues the same revision. A client that misses that line must
-        /// resume at this revision.
+        /// Whether more events of this revision follow in the next line. If the watch breaks before
+        /// that line arrives, the client must resume at this revision, not after it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         more: bool,
-        /// The replication mode of the changed keys, if it keeps no history. A watch can't resume
-        /// from the revisions of such a mode. A client that reads too slowly then gets only the
-        /// newest value of each key, with several keys in one line.
+        /// Set if the changed keys are in a replication mode that keeps no history; names that
+        /// mode. A watch can't be resumed from such a revision. A client that reads too slowly gets
+        /// only the newest value of each key, with several keys in one line.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         mode: Option<Mode>,
     },
@@ -92,11 +92,12 @@ pub struct Events(Arc<SharedWatchEvents>);
 #[derive(Debug, Default)]
 struct SharedWatchEvents {
     list: Vec<WatchEvent>,
-    /// The metadata of each event in `list`, for `watch_range`. Empty for other watches.
+    /// For each event in `list`, the key's metadata after and before the change. Filled only for a
+    /// `watch_range` request.
     metas: Vec<KeyMetaChange>,
     encoded: OnceLock<EncodedWatchEvents>,
-    /// The JSON with all values inline, for clients without frames. Needed only if `encoded` has
-    /// attachments.
+    /// The events' JSON with all values embedded, for clients that read plain JSON lines. Needed
+    /// only if `encoded` has moved long values out into binary attachments.
     inline: OnceLock<Vec<u8>>,
 }
 
@@ -143,7 +144,7 @@ impl EncodedWatchEvents {
     }
 }
 
-/// A key's metadata after and before a change, in that order.
+/// A key's metadata around one change, as `[after, before]`.
 #[doc(hidden)]
 pub type KeyMetaChange = [Option<KeyMeta>; 2];
 
@@ -153,7 +154,8 @@ impl Events {
         Self(Arc::new(SharedWatchEvents { list, ..SharedWatchEvents::default() }))
     }
 
-    /// Iterates over the events together with the metadata that `watch_range` reports.
+    /// Iterates over the events in the form that a `watch_range` request reports: each with its
+    /// key's metadata after and before the change.
     pub fn complete(&self) -> impl Iterator<Item = RangeEvent> {
         self.0.list.iter().enumerate().map(|(at, event)| {
             let [meta, previous_meta] = self.0.metas.get(at).copied().unwrap_or_default();
@@ -306,7 +308,8 @@ pub struct Joined {
 }
 
 impl Joined {
-    /// Adds the events of a line. Returns all events of the revision after its last line.
+    /// Collects the events of one watch line. Returns `None` while `more` says that the revision
+    /// continues in another line. After the last line, returns all events of the revision.
     pub fn take(&mut self, events: &Events, more: bool) -> Option<Vec<WatchEvent>> {
         self.events.extend_from_slice(events);
         (!more).then(|| std::mem::take(&mut self.events))

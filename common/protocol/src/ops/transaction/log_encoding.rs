@@ -19,7 +19,8 @@ enum TxnEncodingToken<'a> {
     DeleteRange(Cow<'a, DeleteRange>),
     Scan(Cow<'a, Scan>),
     Incr(Cow<'a, Incr>),
-    /// Begins a nested transaction. Its two branches follow, each terminated by an `End`.
+    /// Begins a nested transaction, and holds its conditions. The tokens of its `then` branch
+    /// follow, then those of its `else` branch. An `End` token closes each branch.
     If(Cow<'a, [Comparison]>),
     End,
 }
@@ -67,7 +68,8 @@ struct TxnStepsVisitor {
     open: Vec<UnclosedNestedTxn>,
 }
 
-/// A nested transaction whose last `End` token has not been read yet.
+/// A nested transaction that is still being decoded: the `End` token that closes its `else` branch
+/// has not been read yet.
 struct UnclosedNestedTxn {
     /// The steps of the enclosing branch that were decoded before this nested transaction began.
     outer: Vec<Step>,

@@ -16,11 +16,12 @@ pub struct KeyAccess<'a> {
     pub action: Action,
     /// Whether the answer contains the keys or their values.
     pub returns: bool,
-    /// Whether the answer depends on the keys' contents. This is always true if `returns` is.
+    /// Whether the client can learn something about these keys from the reply, such as whether a
+    /// condition on them held. Always true if the reply contains the keys (`returns`).
     pub reveals: bool,
     /// Whether the access treats the values as numbers, as `incr` and a numeric condition do.
     pub is_numeric: bool,
-    /// For a scan: its filters and sort order.
+    /// The scan request, with its filters and sort order, if the keys are accessed by a scan.
     pub scan: Option<&'a Scan>,
     /// The lease that the keys are attached to by this access.
     pub lease: Option<LeaseId>,
@@ -35,7 +36,8 @@ pub struct KeyAccess<'a> {
 pub enum Keys<'a> {
     One(&'a Key),
     Prefix(&'a str),
-    /// A single key or a range of keys, excluding the keys that are not in raft mode.
+    /// A single key or a range of keys. Only keys in raft mode are accessed; keys in other
+    /// replication modes are skipped.
     Span(&'a Span),
 }
 
@@ -81,7 +83,8 @@ impl<'a> KeyAccess<'a> {
         Self { scan: Some(scan), ..Self::new(Action::Read, &scan.span) }
     }
 
-    /// Returns the access of `incr`, which stores a number and reveals it in the answer.
+    /// Describes what an `incr` request does to `key`: it stores a number, and the reply reveals
+    /// that number.
     pub(super) fn count(key: &'a Key) -> Self {
         Self { reveals: true, is_numeric: true, ..Self::new(Action::Store, key) }
     }
@@ -117,13 +120,14 @@ impl<'a> KeyAccess<'a> {
         Self { reveals, expected: conditions.if_value.as_ref(), ..self }
     }
 
-    /// Returns whether the access stores the key's current value again (`keep_value`). It then
-    /// needs more storage than the size of the request suggests.
+    /// Returns whether this is a put with `keep_value`, which writes the key's current value again.
+    /// Such a put needs more storage than the size of its request suggests.
     pub fn copies(&self) -> bool {
         self.action == Action::Store && self.value.is_none() && !self.is_numeric
     }
 
-    /// Returns whether the access names a binary key, or a range in bytes.
+    /// Returns whether this key access uses binary (non-text) keys: as its key, as the bounds of
+    /// its range, or as the key after which a scan continues.
     pub(in crate::ops) fn is_binary(&self) -> bool {
         matches!(self.keys, Keys::Span(Span::Bytes { .. }))
             || self.keys.key().is_some_and(Key::is_binary)
@@ -149,7 +153,8 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// Returns the single key, or a prefix that all of these keys share.
+    /// Returns a selection that includes all of these keys: the key itself if there is only one, or
+    /// else a prefix that they share.
     pub fn cover(self) -> Selection {
         match self {
             Self::One(key) => Selection::Key(key.clone()),
