@@ -109,9 +109,10 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Decides whether a capital `M` in a duration means months or minutes. If all other units are in
-/// lower case, it means months. Next to a capital `H` or `S`, as in `1H30M`, it means minutes.
-/// Returns `None` in any other case, which is ambiguous.
+/// Returns the unit that a capital `M` in a duration stands for:
+/// - `"months"` if no other unit has a capital, as in `1M2d`.
+/// - `"m"` (minutes) next to a capital `H` or `S`, as in `1H30M`.
+/// - `None` otherwise, because the `M` is ambiguous.
 fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
     let mut others = terms.iter().map(|term| term.unit).filter(|unit| *unit != "M");
     if !others.clone().any(|unit| unit.contains(char::is_uppercase)) {

@@ -11,8 +11,8 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::duration;
 use crate::variables::Variables;
 
-/// Parses the command line `words` of a server that connects to a node's socket. A missing flag is
-/// read from its environment variable.
+/// Parses the command line `words` of a server program, taking missing flags from environment
+/// variables.
 ///
 /// Returns the parsed arguments, warnings about their values, and the environment variables that
 /// were used. The callback `finish` can adjust the parsed arguments, for example according to
@@ -25,7 +25,8 @@ pub fn read<A: Parser>(
     let command = A::command();
     let variables = Variables::read(&command, words, &[]);
     let mut command = ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
-    // Keep all variables attached to their flags for --help, so that the help lists them.
+    // `apply` detaches unused environment variables from their flags. Skip it for --help, so that
+    // the help still shows the variable of every flag.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
         command = variables.apply(command);
     }

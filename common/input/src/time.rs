@@ -83,8 +83,9 @@ impl Clock {
         Ok(Reading { unix_ms, doubts })
     }
 
-    /// Parses a bare Unix time in milliseconds, as in the JSON field `unix_ms`. It must have 13
-    /// digits, which no revision has, and be at most a year in the future.
+    /// Parses a plain number as a Unix time in milliseconds, such as `1767225600000`. Returns
+    /// `None` if the time is more than a year ahead, or if the number has fewer than 13 digits and
+    /// so could be a revision number.
     pub fn bare_milliseconds(&self, text: &str) -> Option<u64> {
         let plausible = 10_u64.pow(12)..self.now_ms() + 366 * DAY_MS;
         text.trim().parse().ok().filter(|ms| plausible.contains(ms))
@@ -141,9 +142,9 @@ impl Clock {
         let today = zone.to_datetime(self.now).date();
         let date = match (fields.year, fields.month.zip(fields.day)) {
             (Some(year), Some((month, day))) => Date::new(year, month, day).ok(),
-            // The date has no year, as in journalctl's output. Choose the latest year that puts the
-            // date no later than tomorrow. Search eight years back, because leap days can be that
-            // far apart.
+            // The date has no year, as in journalctl's `Jan 31 12:00`. Take its most recent
+            // occurrence, up to tomorrow. Search eight years back, because February 29 can be that
+            // long ago.
             (None, Some((month, day))) => (0..=8)
                 .filter_map(|back| Date::new(today.year() - back, month, day).ok())
                 .find(|date| *date <= today.saturating_add(1.day())),
@@ -223,7 +224,7 @@ fn age(text: &str) -> Option<String> {
         Some(_) | None => age,
     };
     // Refuse `5 ago`, which has no unit and is unlikely to mean seconds. Also refuse text with a
-    // slash: it is a time zone that happens to end in "ago", such as America/Chicago.
+    // slash: in `12:00 America/Chicago`, the final "ago" is part of a time zone's name.
     let has_unit = age == "0" || age.contains(char::is_alphabetic);
     (has_unit && !age.contains('/')).then_some(age)
 }

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
 
-/// The environment variables that supply values to a command line: those that are set, and whose
-/// flags are not given.
+/// The `DISTDB_*` environment variables that are in effect: those that are set, and that no flag on
+/// the command line overrides.
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
     used: Vec<UsedEnvVariable>,
@@ -28,20 +28,23 @@ struct UsedEnvVariable {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EnvVariableKind {
-    /// A file path. Any bytes are valid in a path, so quotes and comments are never stripped.
+    /// The environment variable holds a file path. Its value is used verbatim, because what looks
+    /// like quotes or a `#` comment may be part of the path.
     Path,
-    /// The variable holds a name or an address. Error messages are likely to quote such a value.
+    /// The environment variable holds a name or an address. If an error message contains this
+    /// value, a note tells the user which variable it came from.
     Name,
-    /// The variable stands for a boolean flag, or for a flag that has a default value.
+    /// The environment variable sets a boolean flag, or a flag that has a default value.
     Setting,
 }
 
 impl Variables {
-    /// Finds the environment variables that supply values for flags missing from the command line
-    /// `words`.
+    /// Finds the environment variables that are set, and that no flag on the command line `words`
+    /// overrides.
     ///
-    /// `others` lists further variables, which the program reads without clap, as pairs of variable
-    /// name and overriding long flag. These variables must hold paths.
+    /// Most variables are declared in `command`. `others` adds those that the program reads without
+    /// clap, each as `(variable name, long flag that overrides it)`. Their values are treated as
+    /// paths.
     pub fn read(command: &Command, words: &[OsString], others: &[(&str, &str)]) -> Self {
         Self::among(std::env::vars_os(), command, words, others)
     }
@@ -90,11 +93,11 @@ impl Variables {
         }
     }
 
-    /// Makes clap ignore each environment variable that is empty or overridden by a flag. Otherwise
-    /// clap might refuse an invalid value that would never be used.
-    ///
-    /// Also strips the quotes, comments and white space that a settings file can leave on a
-    /// variable's value, unless the value is a path.
+    /// Adjusts how clap reads environment variables for `command`:
+    /// - It ignores a variable that is empty or overridden by a flag, so that an unused value can't
+    ///   cause an error.
+    /// - It gets values without the quotes, trailing comment and white space that an env file can
+    ///   leave on them. Paths stay unchanged.
     pub fn apply(&self, command: Command) -> Command {
         command.mut_args(|arg| match self.of(&arg) {
             None => arg.env(None),
@@ -125,8 +128,8 @@ impl Variables {
         self.used.iter().any(|used| used.name == name)
     }
 
-    /// Returns warnings about misspelled variable names, and about paths that still have quotes, a
-    /// comment or white space from a settings file.
+    /// Returns warnings about likely mistakes in environment variables: a misspelled name, or a
+    /// path that includes quotes, a trailing `# comment` or surrounding white space.
     pub fn doubts(&self) -> Vec<String> {
         let odd = self.used.iter().filter(|used| used.kind == EnvVariableKind::Path);
         let odd = odd.filter(|used| cleaned(&used.value) != used.value).map(
@@ -166,8 +169,8 @@ impl Variables {
             let value = cleaned(&used.value);
             let is_distinctive =
                 used.kind != EnvVariableKind::Setting && value.len() >= VALUE_BYTES_MIN;
-            // The error message may contain a node's name as a directory in a path, such as the
-            // path of the node's socket. Count that as a mention of the variable's value.
+            // Also look for the variable's value as a directory in a path. For example, an error
+            // about `.../node1/control.sock` concerns `DISTDB_NODE=node1`.
             let is_in_path =
                 used.kind == EnvVariableKind::Name && line.contains(&format!("/{value}/"));
             mentions(line, &used.flag) || (is_distinctive && mentions(line, value)) || is_in_path
@@ -183,8 +186,9 @@ impl Variables {
     }
 }
 
-/// An error message that quotes an environment variable's value gets a note that names the
-/// variable. Values shorter than this are not searched for, because they would match by chance.
+/// The minimum length of an environment variable's value for it to be searched for in an error
+/// message. A match adds a note such as "--node comes from DISTDB_NODE". Shorter values would match
+/// by chance.
 const VALUE_BYTES_MIN: usize = 3;
 
 impl EnvVariableKind {

@@ -16,10 +16,11 @@ pub fn are_oversized() -> bool {
     size.is_ok_and(|text| text.trim().parse().is_ok_and(|bytes: u64| bytes > USEFUL_BYTES_MAX))
 }
 
-/// Executes the program again with `MIMALLOC_ALLOW_THP=0`, unless that variable is already set.
+/// Turns off transparent huge pages in the mimalloc allocator, by re-executing the program with
+/// `MIMALLOC_ALLOW_THP=0`. Does nothing if that variable is already set.
 ///
-/// This is necessary because the allocator reads its settings before `main`. If the `exec` fails,
-/// the program continues, and only uses more memory.
+/// The `exec` is needed because mimalloc reads its settings before `main`. If it fails, the program
+/// continues, and only uses more memory.
 pub fn turn_off() {
     const SETTING: &str = "MIMALLOC_ALLOW_THP";
     let mut words = env::args_os();

@@ -11,8 +11,8 @@ use crate::{signals, stderr};
 
 /// Runs the `main` of a server with non-blocking logging, and flushes the log at the end.
 ///
-/// Startup may take long. Until this thread calls [`ShutdownSignals::listen`], SIGHUP stays
-/// pending, and the other terminating signals end the process at once.
+/// A slow startup can be interrupted: SIGTERM, SIGINT and SIGQUIT end the process at once until
+/// this thread calls [`ShutdownSignals::listen`]. SIGHUP is blocked until that call.
 pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
     SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
     signals::exit_as_process_one();

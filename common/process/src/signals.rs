@@ -8,8 +8,8 @@ use nix::sys::signal::{SigSet, Signal};
 /// The signals with which users and service managers terminate a program.
 pub const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// One flag for each terminating signal, used if the program runs as PID 1 of a container. While a
-/// flag is set, the handler of its signal exits the process.
+/// For each terminating signal, whether the handler from `exit_as_process_one` should exit the
+/// process. That handler is installed only if the program runs as PID 1, as in a container.
 static EXITS: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> = LazyLock::new(|| {
     ENDING.iter().map(|signal| (*signal, Arc::new(AtomicBool::new(true)))).collect()
 });
@@ -31,8 +31,8 @@ pub fn exit_as_process_one() {
     }
 }
 
-/// Undoes [`exit_as_process_one`] for `signals`. Call it once the program has installed its own
-/// handlers for them.
+/// Stops `signals` from exiting the process at once, which [`exit_as_process_one`] arranges for
+/// PID 1. Call it when the program has installed its own handlers for these signals.
 pub fn take_over(signals: SigSet) {
     for (_, exits) in EXITS.iter().filter(|(signal, _)| signals.contains(*signal)) {
         exits.store(false, Ordering::SeqCst);

@@ -10,16 +10,19 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 
 use crate::stderr::queue::StderrLogQueue;
 
-/// The callback that reports dropped lines. [`never_block`] sets it, which turns on queueing.
+/// The callback that reports how many log lines were dropped because standard error was blocked.
+/// Until [`never_block`] sets it, lines are written directly instead of through a queue.
 static REPORT: OnceLock<fn(u64)> = OnceLock::new();
 
 /// The queue of log lines for standard error. It is created, with its writer thread, when the first
 /// line is queued. Holds `None` if that thread could not be started.
 static QUEUE: OnceLock<Option<Arc<StderrLogQueue>>> = OnceLock::new();
 
-/// Makes later calls of [`write()`] queue their lines while standard error is blocked, and drop
-/// them if the queue is full. `report` is called with the number of dropped lines. The program must
-/// call [`finish`] before it exits.
+/// Keeps a blocked standard error, such as a full pipe, from stalling the program. From now on,
+/// [`write()`] passes its lines to a background thread through a queue.
+///
+/// If the queue is full, lines are dropped, and `report` is later called with their number. The
+/// program must call [`finish`] before it exits, to flush the queue.
 pub fn never_block(report: fn(u64)) {
     REPORT.get_or_init(|| report);
 }
@@ -39,8 +42,9 @@ pub fn finish() {
     }
 }
 
-/// Starts the writer thread with all signals blocked. Otherwise that thread would receive the
-/// signals that the program blocks later in its other threads.
+/// Starts the thread that writes log lines to standard error. The thread blocks all signals.
+/// Otherwise, when the program later blocks a signal in its own threads, the kernel would deliver
+/// that signal to this thread instead.
 fn start(report: fn(u64)) -> Option<Arc<StderrLogQueue>> {
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).ok()?;
     let queue = StderrLogQueue::start(write_now, report);

@@ -19,12 +19,14 @@ use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 /// The maximum length of a user or group name in an access rule, in bytes.
 pub const WHO_BYTES_MAX: usize = 128;
 
-/// The maximum number of access rules. That many rules still fit into one answer after escaping.
+/// The maximum number of access rules. It is low enough that the list of all rules fits into one
+/// JSON reply.
 pub const RULES_MAX: usize = 1_024;
 
 const _: () = assert!(RULES_MAX * 2 * (WHO_BYTES_MAX + KEY_BYTES_MAX + 64) < CONTENTS_BYTES_MAX);
 
-/// The prefix that marks a rule's subject as a role. No Unix user name contains a colon.
+/// The prefix that marks a name in an access rule as a role, as in `role:web`. It can't clash with
+/// a Unix user name, because those contain no colon.
 #[doc(hidden)]
 pub const ROLE: &str = "role:";
 
@@ -51,8 +53,8 @@ impl fmt::Display for Right {
     }
 }
 
-/// The user who made a change, as `UID USER@NODE`. It is stored as a single string to save memory,
-/// because every change in the history has an actor.
+/// The user who made a change, as the text `UID USER@NODE`. One string is used instead of three
+/// fields to save memory, because the history stores this value with every change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor(SmolStr);
 
@@ -60,14 +62,14 @@ impl Actor {
     /// The maximum size in bytes of the text `UID USER@NODE`, which records who made a change.
     pub const BYTES_MAX: usize = 12 + WHO_BYTES_MAX + NAME_BYTES_MAX;
 
-    /// Creates the actor for a local user of `node`.
+    /// Creates the text `UID USER@NODE`, which records that this Unix user on `node` made a change.
     pub fn new(uid: u32, user: &str, node: &NodeName) -> Self {
         Self(format!("{uid} {user}@{node}").into())
     }
 
-    /// Returns an actor with the same uid and node but the user name `name`, for a change made on
-    /// somebody else's behalf. `name` is truncated, and its whitespace is replaced by `_`. Returns
-    /// `None` if this actor is malformed.
+    /// Returns a copy of this `UID USER@NODE` text with `USER` replaced by `name`, for a change
+    /// made on somebody else's behalf. A long `name` is truncated, and its whitespace becomes `_`.
+    /// Returns `None` if the text is malformed.
     #[doc(hidden)]
     pub fn renamed(&self, name: &str) -> Option<Self> {
         let (uid, _, node) = self.parts()?;
@@ -90,7 +92,7 @@ impl Actor {
         self.parts().map_or("", |(_, user, _)| user)
     }
 
-    /// The actor's size in bytes.
+    /// Returns the length in bytes of the text `UID USER@NODE`.
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -109,7 +111,8 @@ pub struct User {
 }
 
 impl User {
-    /// Returns whether this user is a role, which stands for the clients of an agent.
+    /// Returns whether the client is identified by a role (`role:NAME`) instead of a Unix user.
+    /// That is so if it connects through an agent, a daemon that relays requests to the cluster.
     #[doc(hidden)]
     pub fn is_role(&self) -> bool {
         self.names.first().is_some_and(|name| name.starts_with(ROLE))
@@ -119,7 +122,8 @@ impl User {
 /// The rights of a user or group for the keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRule {
-    /// A user's name or uid, `@` and a group's name or gid, or `role:` and a role of agents.
+    /// Whom the access rule applies to: a user (name or uid), a group (`@name` or `@gid`), or the
+    /// agents with a role (`role:NAME`).
     pub who: String,
     pub rights: Vec<Right>,
     /// The key prefix that the rule covers; empty for all keys.
@@ -141,8 +145,8 @@ impl Rules {
     /// Returns whether any rule names a local user or group, rather than a role.
     #[doc(hidden)]
     pub fn has_local(&self) -> bool {
-        // The map is sorted, and all role names begin with `role:`, so they are adjacent. Hence if
-        // the first and the last entry are roles, all entries are.
+        // Checking the first and last name is enough. The map is sorted, so if both begin with
+        // `role:`, so does every name between them.
         let ends = [self.0.first_key_value(), self.0.last_key_value()];
         ends.into_iter().flatten().any(|(who, _)| !who.starts_with(ROLE))
     }
@@ -206,7 +210,9 @@ impl Rules {
         })
     }
 
-    /// Returns whether the access rules forbid `user` anything.
+    /// Returns whether `user` is subject to access checks. Root, the daemon's own user and users
+    /// with the `admin` permission are exempt. So are all local users, as long as no rule names a
+    /// local user or group.
     pub fn limit(&self, user: &User) -> bool {
         !user.is_privileged
             && (self.has_local() || user.is_role())
@@ -218,8 +224,9 @@ impl Rules {
         self.giving(user, right).any(|(_, prefix)| keys.starts_with(prefix))
     }
 
-    /// Returns which keys with `prefix` the access rules let `user` read, or `None` if they allow
-    /// none. Use it only for a user whom the rules restrict.
+    /// Returns a filter for the keys under `prefix` that `user` may read, or `None` if the user may
+    /// read none of them. This ignores exemptions such as root's, so call it only if `limit`
+    /// returns `true` for the user.
     pub fn visible(&self, user: &User, prefix: &str) -> Option<Visible> {
         if self.give(user, Right::Read, prefix) {
             return Some(Visible::default());
@@ -231,23 +238,25 @@ impl Rules {
     }
 }
 
-/// The key prefixes that an answer may show to a user. The default value shows all keys.
+/// A filter for the keys that a user may read: a list of allowed key prefixes. The default value
+/// allows all keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Visible(Option<Arc<Vec<String>>>);
 
 impl Visible {
-    /// Returns the smallest key prefix that the answer may show to the user, or `None` if the
-    /// answer is not restricted.
+    /// Returns the first key prefix, in sort order, that the user may read. Returns `None` if this
+    /// filter allows all keys.
     pub fn first(&self) -> Option<&String> {
         self.0.as_ref()?.iter().min()
     }
 
-    /// Returns whether the answer may show the user `key`, or any key that sorts after `key`.
+    /// Returns whether the user may read `key` or any later key. If not, a scan in key order can
+    /// stop at `key`.
     pub fn reaches(&self, key: &str) -> bool {
         self.shows(key) || self.0.iter().any(|all| all.iter().any(|prefix| key < prefix.as_str()))
     }
 
-    /// Returns whether the answer may show `key` to the user.
+    /// Returns whether the user may read `key`.
     pub fn shows(&self, key: &str) -> bool {
         self.0.as_ref().is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
     }

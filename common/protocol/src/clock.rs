@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
 
-/// The upper limit for a dot's counter in input from a peer or a client. No node makes this many
-/// writes.
+/// The limit for a node's write counter, used to validate vector clocks from peers and clients. No
+/// node makes this many writes.
 pub const COUNTER_MAX: u64 = 1 << 52;
 
-/// The maximum number of entries in a vector clock. Every data directory that ever accepted a write
-/// has an entry.
+/// The maximum number of entries in a vector clock. Every node that ever accepted a write has an
+/// entry, and a node whose data was wiped counts as a new one.
 pub const NODES_MAX: usize = 4_096;
 
 /// Identifies a write by the node that made it and that node's write counter.

@@ -136,7 +136,8 @@ random_id! {
 }
 
 random_id! {
-    /// The id of an invitation. It is not secret: the id alone does not let a node join.
+    /// The id of an invitation to join the cluster. It is not secret: the id alone does not let a
+    /// node join.
     InvitationId
 }
 
@@ -160,7 +161,8 @@ impl fmt::Debug for PublicKey {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Keys {
     pub current: PublicKey,
-    /// The key that the member switches to as soon as all members know it.
+    /// The member's new public key during a key rotation. The member starts to use it once all
+    /// members know it.
     pub next: Option<PublicKey>,
 }
 
@@ -192,15 +194,15 @@ impl FromStr for LeaseId {
     }
 }
 
-/// How many times a node has started with its data directory. A node loses its write counter in a
-/// restart, so this number is needed to tell writes before and after the restart apart.
+/// How many times a node has started with its data directory. A restarted node may reuse the
+/// numbers that it gave to earlier writes, and this count tells such writes apart.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Incarnation(pub u64);
 
 impl Incarnation {
-    /// Returns the incarnation of the node's next start.
+    /// Returns this count of a node's starts, increased by one for the next start.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

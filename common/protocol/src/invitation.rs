@@ -17,14 +17,16 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Stamp;
 
-/// The maximum number of invitations that a cluster stores. Closed (used, expired or withdrawn)
-/// invitations stay until their slot is needed, so that a refusal can give the reason.
+/// The maximum number of join invitations that a cluster stores. Used, expired and withdrawn ones
+/// are kept until the space is needed, so that a node that presents one can be told why it is
+/// refused.
 pub const INVITATIONS_MAX: usize = 256;
 
 /// The maximum encoded size of an invitation in bytes, not counting the nodes that have used it.
 pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 
-/// The SHA-256 of a token's secret.
+/// The SHA-256 hash of the secret in a join token. Members store only this hash, so a stolen disk
+/// does not let anybody join the cluster.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verifier(pub [u8; 32]);
 
@@ -35,23 +37,23 @@ impl Verifier {
     }
 }
 
-/// Prints only the invitation's id. The full hash of the invitation's secret must stay out of logs:
-/// members use it to authenticate themselves to a joining node.
+/// Prints only the invitation's id, not the full hash of its secret. That hash must stay out of
+/// logs, because whoever knows it can pose as a cluster member to a joining node.
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.id().fmt(f)
     }
 }
 
-/// The result of the daemon's cryptographic check of the invitation that a joining node presents.
+/// The invitation that a joining node presents, and whether the node has proven that it knows the
+/// invitation's secret. The daemon checks the proof, and passes this result to the protocol core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     pub invitation: InvitationId,
     /// The index of the log entry that created the invitation; 0 in a cluster without a Raft log.
     pub index: u64,
-    /// Whether the joining node has proven that it knows the invitation's secret. This is false if
-    /// the member that it contacted has not received the invitation yet, and so can't check the
-    /// proof.
+    /// Whether the joining node has proven that it knows the invitation's secret. `false` means
+    /// "not checked": the contacted member has not received the invitation yet.
     pub is_proven: bool,
 }
 
@@ -65,9 +67,9 @@ pub struct Invitation {
     /// If set, only a node with this name may use the invitation, and that node may replace an
     /// existing member with the same name.
     pub name: Option<NodeName>,
-    /// When the invitation expires, on two clocks: the wall clock, and the time that the Raft log
-    /// records. It expires as soon as either clock reaches its value. Both are needed, because the
-    /// log's time stops while the cluster is down, and the wall clock may be set back.
+    /// When the invitation expires, both in wall-clock time and in the time that the Raft log
+    /// records. Whichever is reached first counts. Neither is enough alone: the wall clock may be
+    /// set back, and the log's time stands still while the cluster is down.
     pub expires: Stamp,
     pub uses: u32,
     /// The nodes that have joined with this invitation. Always empty in a cluster without a Raft
@@ -102,9 +104,11 @@ pub enum Denial {
 }
 
 impl Invitation {
-    /// Returns why the invitation can no longer be used (it is withdrawn, used up or expired), or
-    /// `None` if it is still valid. Pass the joining node as `again`: its own earlier use then
-    /// doesn't count, so that it can retry its join.
+    /// Returns why the invitation can no longer be used (withdrawn, used up or expired), or `None`
+    /// if it is still valid.
+    ///
+    /// `again` is the node that wants to join, if any. An earlier use by that same node is not
+    /// counted, so a node can retry its join with a single-use invitation.
     pub fn closed(&self, now: Stamp, again: Option<(NodeId, PublicKey)>) -> Option<Denial> {
         let others = self.used_by.iter().filter(|user| Some(**user) != again).count();
         if self.is_withdrawn {
@@ -179,9 +183,10 @@ impl Invitations {
         self.free_slot(now)
     }
 
-    /// Adds `invitation` to the table, or, if it is already known, copies whether it was withdrawn.
-    /// A full table keeps the newest invitations, in whatever order they arrive. Returns whether
-    /// the table changed.
+    /// Adds `invitation` to the table, and returns whether the table changed.
+    ///
+    /// If the invitation is already in the table, only a withdrawal is copied. If the table is
+    /// full, the oldest invitation is dropped, which may be the given one.
     pub fn merge(&mut self, invitation: Invitation) -> bool {
         let id = invitation.verifier.id();
         if let Some(known) = self.get(id) {
@@ -201,8 +206,9 @@ impl Invitations {
         Arc::make_mut(&mut self.0).get_mut(&id).map(|entry| entry.is_withdrawn = true).is_some()
     }
 
-    /// Records that `node` has used the invitation. Repeated uses by the same node count once. A
-    /// cluster secret remembers only its latest user.
+    /// Records that `node` has joined with the invitation `id`. Repeated uses by the same node
+    /// count once. For a cluster secret, which has unlimited uses, only the latest node is
+    /// recorded.
     pub fn redeem(&mut self, id: InvitationId, node: (NodeId, PublicKey)) {
         if let Some(invitation) =
             Arc::make_mut(&mut self.0).get_mut(&id).filter(|entry| !entry.used_by.contains(&node))

@@ -44,8 +44,8 @@ const _: () = assert!(size_of::<Key>() == size_of::<SmolStr>());
 #[derive(PartialEq, Eq)]
 struct BinaryKey {
     text: Box<str>,
-    /// The bytes of a key that is not valid UTF-8. `None` for a valid UTF-8 key, which the field
-    /// `text` holds completely.
+    /// The key's raw bytes if they are not valid UTF-8. Otherwise `None`, and the field `text`
+    /// holds the whole key.
     bytes: Option<Box<[u8]>>,
 }
 
@@ -98,11 +98,12 @@ impl Key {
         }
     }
 
-    /// Returns the key as text. To compare or sort keys, use [`Self::as_bytes`] instead.
+    /// Returns the key as text, which is lossy if the key is not UTF-8. To compare or sort keys,
+    /// use [`Self::as_bytes`] instead.
     ///
-    /// For a key that is not UTF-8, the text is lossy: it is the start of the key plus a control
-    /// character, so it never equals a text key. It still matches the same text prefixes as the
-    /// key, so it can be used to look up the key's replication mode and access rules.
+    /// The lossy form is the key's leading text plus the control character `\x1a`, so it never
+    /// equals a text key. It starts with the same text prefixes as the key, so it is fine for
+    /// looking up the key's replication mode and access rules.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {

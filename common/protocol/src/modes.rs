@@ -79,8 +79,8 @@ impl Resolver {
         }
     }
 
-    /// Returns whether, with this conflict resolver, each stored write holds a complete value. For
-    /// counters and sets, a write holds only a part of the value.
+    /// Returns whether this conflict resolver picks one of the concurrently written values to show.
+    /// Counters and sets don't: they combine all writes into one value.
     pub fn shows_values(self) -> bool {
         match self {
             Self::Siblings | Self::Lww | Self::Max | Self::Min => true,
@@ -89,7 +89,8 @@ impl Resolver {
     }
 }
 
-/// The setting of one row of the mode table: a mode, plus a resolver for causal mode.
+/// How the keys under a prefix are replicated: the replication mode and, for causal mode, how
+/// concurrent writes are resolved.
 ///
 /// Add variants only at the end, because the disk and wire formats store a variant's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -128,9 +129,11 @@ impl Rule {
         }
     }
 
-    /// Returns whether a prefix can switch from this replication rule to `other` while it has keys.
-    /// The mode must stay the same. In causal mode, the conflict resolver may change, but not from
-    /// or to a counter or a set, whose writes are stored differently.
+    /// Returns whether existing keys can be kept when their prefix switches from this replication
+    /// setting to `other`.
+    ///
+    /// The only real change allowed is between the causal-mode resolvers `siblings`, `lww`, `max`
+    /// and `min`. Counters and sets store their writes differently.
     pub fn may_become(self, other: Self) -> bool {
         match (self, other) {
             (Self::Causal(one), Self::Causal(other)) => {
@@ -224,16 +227,15 @@ impl ModeTable {
         self.rows.len()
     }
 
-    /// Returns the replication mode of `key`, which the longest matching prefix in the table
-    /// decides. `key` may itself be a prefix. The result then holds for all keys under it, unless
-    /// the table has a longer prefix for some of them.
+    /// Returns the replication mode of `key`: that of the longest prefix in the table that matches
+    /// it. If `key` is itself a prefix, some keys under it may have another mode.
     pub fn mode_of(&self, key: &str) -> Mode {
         self.rule_of(key).mode()
     }
 
-    /// Returns the replication mode and conflict resolver of `key`, which the longest matching
-    /// prefix in the table decides. `key` may itself be a prefix. The result then holds for all
-    /// keys under it, unless the table has a longer prefix for some of them.
+    /// Returns the replication mode and conflict resolver of `key`: those of the longest prefix in
+    /// the table that matches it. If `key` is itself a prefix, some keys under it may have other
+    /// settings.
     pub fn rule_of(&self, key: &str) -> Rule {
         if self.rows.len() == 1 {
             return self.rows[""];
@@ -249,11 +251,11 @@ impl ModeTable {
         row.expect("the empty prefix begins every key")
     }
 
-    /// Returns whether changing the replication mode of `prefix` would affect any stored key. Keys
-    /// that match a longer prefix in the table are not affected, and are skipped.
+    /// Returns whether changing the replication mode of `prefix` would affect any stored key. For
+    /// example, changing `a/` does not affect the key `a/b/c` if `a/b/` has a mode of its own.
     ///
-    /// The callback `next` must return the first stored key that starts with `prefix` and is not
-    /// less than its argument.
+    /// The callback `next(from)` must return the first stored key at or after `from` that starts
+    /// with `prefix`.
     pub fn has_key_in_row<'a>(&self, prefix: &str, next: impl Fn(&str) -> Option<&'a Key>) -> bool {
         let mut from = Some(prefix.to_owned());
         while let Some(key) = from.and_then(|from| next(&from)) {
@@ -265,8 +267,11 @@ impl ModeTable {
         false
     }
 
-    /// Returns the first position after `key`, in key order, at which a different prefix of the
-    /// table decides the replication mode. Returns `None` if there is no such position.
+    /// Returns the exclusive end of the key range, starting at `key`, that gets its replication
+    /// mode from the same prefix as `key`. Returns `None` if the range has no end.
+    ///
+    /// For example, with the prefixes `a/` and `a/m/` in the table, the range of `a/b` ends at
+    /// `a/m/`.
     pub fn end_of_row(&self, key: &str) -> Option<String> {
         let next = self.rows.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next();
         let end = end_of(self.row_of(key).0);
@@ -279,8 +284,8 @@ impl ModeTable {
         *self = Self::with_digest(std::mem::take(&mut self.rows), self.change.take());
     }
 
-    /// Stores `change` as the latest attempt to switch a prefix's replication mode with the consent
-    /// of all members. It replaces the previously stored attempt.
+    /// Stores `change` as the latest request to change a prefix's replication mode, replacing the
+    /// previous request. This only tracks the request's progress: no key's mode changes.
     #[doc(hidden)]
     pub fn put(&mut self, change: ModeChange) {
         *self = Self::with_digest(std::mem::take(&mut self.rows), Some(change));
@@ -322,7 +327,7 @@ pub fn end_of(prefix: &str) -> Option<String> {
 /// rows match a key, the row with the longest prefix applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRow {
-    /// The empty prefix matches every key.
+    /// The key prefix whose replication mode this row sets. The empty prefix matches every key.
     pub prefix: String,
     pub mode: Mode,
     /// The resolver for concurrent writes; only in causal mode.

@@ -114,8 +114,8 @@ impl Id {
     }
 }
 
-// Written by hand, because a derived implementation would try the numeric variants first, and build
-// an error that quotes the whole text for each of them.
+// Not derived, because that would be wasteful for a string id. Serde would first try each numeric
+// variant, and copy the whole string into an error message each time.
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RequestIdVisitor)

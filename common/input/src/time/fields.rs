@@ -15,12 +15,12 @@ const MONTHS: [&str; 12] = [
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
-/// The fields that the text of a timestamp specifies.
+/// The parts of a timestamp that the user typed, such as `Jan 31 12:00`. Omitted parts are `None`.
 ///
 /// Invariants:
-/// - `month` and `day` are set together, and `year` and `weekday` only with them.
-/// - At least one of the date, `days_ahead` and `time` is set.
-/// - The date and `days_ahead` are never both set.
+/// - A date has both `month` and `day`. `year` and `weekday` are set only as part of a date.
+/// - There is a date, a relative day (`days_ahead`) or a `time`.
+/// - There is never both a date and a relative day.
 #[derive(Debug, Default)]
 pub(super) struct TimestampFields {
     pub(super) year: Option<i16>,

@@ -45,8 +45,10 @@ pub(super) fn is_name(word: &str) -> bool {
     word.contains('/') || offsets_of(word).is_some()
 }
 
-/// Resolves an abbreviation such as `CEST`, or a name such as `Europe/Berlin`, to a zone. The
-/// `local` zone's own abbreviation at the time `typed` takes precedence.
+/// Looks up a time zone by its abbreviation (`CEST`) or its name (`Europe/Berlin`).
+///
+/// An abbreviation such as `IST` can mean several zones. If this machine's zone, `local`, goes by
+/// that abbreviation at the date and time `typed`, the local meaning wins.
 pub(super) fn named(
     name: &str,
     typed: DateTime,
@@ -63,8 +65,9 @@ pub(super) fn named(
             [at] => return Ok(TimeZone::fixed(local.to_offset(*at))),
             [..] => return Ok(local.clone()),
         }
-        // Refuse an abbreviation that the local time zone uses only in another season. For example,
-        // `CET` with a date in July could mean Central European summer time or winter time.
+        // Refuse a local abbreviation from the wrong season. For example, a user in Berlin types
+        // `CET` with a date in July, when `CEST` applies. It is unclear which of the two offsets is
+        // meant.
         let seasons =
             [-6, -3, 3, 6].map(|count| local.to_timestamp(typed.saturating_add(count.months())));
         if seasons.into_iter().flatten().any(is_named) {

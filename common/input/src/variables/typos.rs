@@ -2,10 +2,10 @@
 
 const PREFIX: &str = "DISTDB_";
 
-/// The environment variables, without their `DISTDB_` prefix, that are never reported as typos.
-/// This program may not read them, but distdb's other programs, the commands that `distdbctl` runs,
-/// or the project's scripts do. A name needs to be listed only if it could be mistaken for a typo
-/// of another variable.
+/// The `DISTDB_*` environment variables (without that prefix) that are never reported as typos,
+/// even if this program doesn't read them. They are meant for distdb's other programs, for commands
+/// that `distdbctl` runs, or for the project's scripts. Only names that resemble another variable's
+/// name need to be listed.
 const SHARED_VARIABLES: [&str; 20] = [
     "BIN",
     "COUNT",
@@ -72,9 +72,9 @@ fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<usize> {
     }
     let edits = strsim::osa_distance(&typed.replace('_', ""), &known.replace('_', ""));
     let is_typo = edits <= if known.len() <= 5 { 1 } else { 2 };
-    // If both variable names begin with the same word, the user has probably guessed the name
-    // wrongly. The exception is when the correct variable is set too: then the unknown one more
-    // likely belongs to a script.
+    // An unknown variable that starts with the same word as a known one, like `LOG_FILTER` and
+    // `LOG_LEVEL`, is probably a wrong guess at the name. But if the known variable is set too, the
+    // user knows its name, and the other one probably belongs to a script.
     let is_variant = !is_known_set && typed.split('_').next() == known.split('_').next();
     (is_typo || is_variant).then_some(edits)
 }

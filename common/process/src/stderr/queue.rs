@@ -84,8 +84,9 @@ impl StderrLogQueue {
         loop {
             let (line, dropped) = self.take();
             if dropped > 0 {
-                // `report` may itself log a line. That can't deadlock this writer thread: dropping
-                // lines has set `is_behind`, which makes `push` return without waiting.
+                // `report` may log a line, and logging normally waits for this very thread to write
+                // it. It won't wait here: dropping lines has set `is_behind`, which turns that wait
+                // off.
                 report(dropped);
             }
             write(&line);
@@ -97,9 +98,9 @@ impl StderrLogQueue {
         }
     }
 
-    /// Waits for the next log line, and returns it with the number of dropped lines to report. That
-    /// number stays 0 until the queue is less than half full, so that the report is not dropped
-    /// too.
+    /// Waits for the next log line, and removes it from the queue. Also returns how many dropped
+    /// lines the caller should report now. That is 0 while the queue is at least half full, because
+    /// the report is itself a log line and could be dropped too.
     fn take(&self) -> (String, u64) {
         let waited = self.pushed.wait_while(self.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);

@@ -52,24 +52,26 @@ pub fn unreadable(error: &serde_json::Error) -> Error {
         .with_hint("check that the client and distdbd are the same version")
 }
 
-/// Returns the revision of the Raft state on which a reply is based, or 0 if there is none. For a
-/// write, pass the revision from its result as `of_write`.
+/// Returns the Raft revision that a client has seen once it has this reply, or 0 if there is none.
+/// For a write, pass the revision from the reply's result as `of_write`.
 ///
-/// A reply in causal or broadcast mode has no Raft term, and its revision is only a local counter.
-/// For such a reply, this returns the Raft revision at which the node looked up the key's mode.
+/// A reply in causal or broadcast mode is recognized by its missing Raft term. Its `revision` is
+/// only a local counter, so `modes_revision` is used instead: the Raft revision at which the node
+/// last saw a prefix's replication mode change.
 pub(super) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     if header.term.is_none() {
         return header.modes_revision.unwrap_or(0);
     }
-    // Take the newer of the two revisions. The header has the answering node's revision, but a
-    // follower may answer a write before it has applied that write.
+    // `header.revision` is how far the answering node has applied the log. A follower may confirm a
+    // write before applying it, so the write's own revision can be higher.
     header.revision.max(of_write).unwrap_or(0)
 }
 
-/// Returns the revision of the Raft state on which an error reply is based. The client's session
-/// must remember it: after the error "key exists", for example, a read must find the key.
+/// Returns the Raft revision that a client has seen once it has this error reply. Errors reveal
+/// data too: after "key exists", for example, the client's next read must find the key.
 ///
-/// Returns 0 for a corrupt node, because the other nodes may never reach its revision.
+/// Returns 0 if the node reports that it is corrupt. Later reads wait for the returned revision,
+/// and the healthy nodes may never reach that of a corrupt one.
 pub(super) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
     if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }

@@ -9,10 +9,10 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,
-    /// The revision at which a node refused the request; 0 if unknown.
+    /// The Raft revision of the data that the node had when it refused the request; 0 if unknown.
     revision: u64,
-    /// The message, hint and other details. Their `code` is meaningful only if `kind` is
-    /// [`ErrorKind::Node`].
+    /// The error's message, hint and other details. Ignore `details.code` unless `kind` is
+    /// [`ErrorKind::Node`]: other kinds of error have no protocol error code.
     details: Box<Failure>,
 }
 

@@ -77,8 +77,8 @@ impl KeepAlive {
         self.ttl
     }
 
-    /// Returns the time until which the lease is certain to be valid. That is 90% of the TTL after
-    /// the last confirmed keep-alive was sent; the rest is a margin for clock drift and for
+    /// Returns the time until which the holder may rely on the lease: the send time of the last
+    /// confirmed keep-alive, plus 90% of the TTL. The other 10% is a margin for clock drift and for
     /// stopping the holder's work.
     pub fn deadline(&self) -> Time {
         self.confirmed + self.ttl.mul_f64(0.9)
@@ -102,8 +102,9 @@ impl KeepAlive {
         self.reconnects
     }
 
-    /// Returns the latest `denied` error since the last confirmed keep-alive, if any. Keep-alives
-    /// continue after a denial until the deadline, because the permission may be granted again.
+    /// Returns the latest "permission denied" error of a keep-alive, or `None` if none was denied
+    /// since the last renewal. The client keeps trying until the lease's deadline, because the
+    /// permission may be restored.
     #[doc(hidden)]
     pub fn denial(&self) -> Option<&Error> {
         self.denial.as_ref()
@@ -112,8 +113,8 @@ impl KeepAlive {
     /// Returns the timeout for a keep-alive sent at `sent`. It is normally a third of the TTL, so
     /// that the client can try another node before the lease expires.
     ///
-    /// After a whole TTL without a renewal, a quick failover no longer helps. The timeout then
-    /// grows to a whole TTL, in case the cluster is just slow.
+    /// Once a whole TTL has passed without a renewal, it is too late for that. The timeout is then
+    /// a whole TTL, which gives a slow cluster a chance to answer.
     fn timeout_of(&self, sent: Time) -> Duration {
         if sent >= self.confirmed + self.ttl { self.ttl } else { self.ttl / 3 }
     }
@@ -172,8 +173,8 @@ impl Machine for KeepAlive {
             let id = Some(Id::Unsigned(self.last_request_id));
             let timeout = Some(self.timeout_of(now));
             let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
-            // Don't wait for a connection (`Duration::ZERO`): a live node accepts one at once, and
-            // waiting would block the client's event loop.
+            // `Duration::ZERO` is the time allowed for connecting and sending. A live node accepts
+            // a connection at once, and waiting for any other would block the client's event loop.
             let call = Box::new(Call { id, timeout, ..call });
             self.outputs.push_back(Output::Send(call, Duration::ZERO));
         }
@@ -208,8 +209,9 @@ impl Validity {
         if remaining.is_zero() { Err(not_renewed()) } else { Ok(remaining) }
     }
 
-    /// Records a new deadline, or the error that ended the lease. Returns `false` if the lease is
-    /// lost, now or from before.
+    /// Extends the lease's validity to `deadline`, or marks the lease as lost if `deadline` is an
+    /// error. A lease that has already expired or been lost stays lost. Returns whether the lease
+    /// is still held.
     pub fn update(&mut self, now: Time, deadline: Result<Time, Error>) -> bool {
         self.0 = self.remaining(now).and(deadline);
         self.0.is_ok()

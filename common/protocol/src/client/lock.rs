@@ -13,8 +13,8 @@ use crate::ops::reply::Claimed;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
 
-/// The extra time, beyond its deadline, for which a client waits for the answer to a `no_wait` lock
-/// request. The node enforces that deadline itself, and its refusal needs time to arrive.
+/// How long after its deadline a try-lock (`no_wait`) request still waits for the node's answer.
+/// The node times the request out at the same deadline, and its error needs time to arrive.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 
 /// A [`Machine`] that waits for a lock. Its only event is the grant of the lock.
@@ -35,9 +35,9 @@ impl Claim {
         Self { request, policy, send_at: Some(now), give_up_at, outputs: VecDeque::new() }
     }
 
-    /// Schedules the lock request to be sent again. Call this when the lease's keep-alives have
-    /// failed over to another node: the previous node has stopped answering, so it would not report
-    /// the grant of the lock either.
+    /// Schedules the lock request to be sent again. Call this when the client has switched to
+    /// another node to renew the lock's lease. The old node has stopped answering, so it would
+    /// never report that the lock was granted.
     pub fn on_moved(&mut self, now: Time) {
         self.send_at.get_or_insert(now);
     }
@@ -51,9 +51,9 @@ impl Claim {
         )
     }
 
-    /// Returns when the client gives up waiting for the lock. For a `no_wait` request, this
-    /// includes some extra time: the node enforces the timeout itself, and its refusal must be able
-    /// to arrive.
+    /// Returns when the client gives up waiting for the lock, or `None` to wait forever. A try-lock
+    /// (`no_wait`) request gets a grace period, so that the node's own timeout error can arrive
+    /// first.
     fn deadline(&self) -> Option<Time> {
         self.give_up_at
             .map(|at| at + if self.is_no_wait() { REFUSAL_GRACE } else { Duration::ZERO })
@@ -94,9 +94,10 @@ impl Machine for Claim {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.send_at.take_if(|at| now >= *at).is_some() {
-            // Send a timeout only with a `no_wait` request. When a timeout expires, the node
-            // withdraws the request for the lock. A node that was suspended would do so even after
-            // the client has got the lock through another node.
+            // Tell the node the timeout only for a try-lock (`no_wait`), because the node withdraws
+            // a request that times out. For a waiting request, that is unsafe: the node may freeze,
+            // the client may get the lock through another node, and the first node may then wake up
+            // and withdraw the request.
             let timeout = self.give_up_at.filter(|_| self.is_no_wait());
             let timeout = timeout.map(|at| at.since(now).max(Duration::from_millis(1)));
             let call = Call { timeout, ..Call::new(self.request.clone()) };

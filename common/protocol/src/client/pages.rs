@@ -9,7 +9,7 @@ use crate::ops::keys::Moment;
 use crate::ops::reply::{Lease, ReplyLine};
 use crate::ops::request::Request;
 
-/// What a reply says about the next page.
+/// The pagination fields of a reply, from which the client builds the request for the next page.
 #[derive(Deserialize)]
 struct PageCursor {
     next: Option<NextPageKey>,
@@ -28,8 +28,9 @@ enum NextPageKey {
     Start(String),
 }
 
-/// Updates `request` to ask for the page after the reply in `line`. Returns `false` if there is no
-/// further page. In raft mode, all pages are read at the revision of the first page.
+/// Turns the paginated `request` into the request for its next page, given the node's reply `line`.
+/// Returns `false` if there is no further page. For keys in raft mode, all pages are read at the
+/// revision of the first page.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one answer")]
 pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
     if !request.lists() {

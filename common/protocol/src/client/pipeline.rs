@@ -22,8 +22,9 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Stores a received answer under its request id. Fails if the line can't be parsed, or if the
-    /// node refuses the whole connection.
+    /// Stores the node's answer `line` under its request id. Fails if the line can't be parsed, or
+    /// if it is an error without a request id, which means that the node has refused the
+    /// connection.
     pub fn on_line(&mut self, line: Vec<u8>) -> Result<(), Error> {
         let ReplyEnvelope { id, error } =
             serde_json::from_slice(&line).map_err(|error| decode::unreadable(&error))?;
@@ -62,9 +63,10 @@ pub fn id_of(line: &[u8]) -> Option<u64> {
     })
 }
 
-/// Returns the failure in `line` if its code is one with which a node refuses a whole connection.
-/// After `shutting_down`, none of the unanswered requests was carried out. After `overloaded` or
-/// `denied`, it is unknown which requests the node had already read.
+/// Returns the error in `line` if it is one with which a node rejects a whole connection. Its code
+/// tells what became of the unanswered requests:
+/// - `shutting_down`: none of them was carried out.
+/// - `overloaded` or `denied`: the node may already have read some of them.
 pub fn refusal_in(line: &[u8]) -> Option<Failure> {
     let failure = serde_json::from_slice::<ReplyEnvelope>(line).ok()?.error;
     failure.filter(|failure| {
@@ -106,13 +108,14 @@ impl Asked {
     }
 }
 
-/// Decides when a pipelined request must wait, so that it sees the effects of earlier requests.
+/// Decides when a pipelined request must wait for the answers to earlier requests. There are two
+/// cases:
 ///
-/// A node may reorder reads and writes that are in flight together. So a read is not sent while a
-/// write is unanswered, nor a write while a read is unanswered.
-///
-/// In a session, a write replaces only the values that the session has seen. So a second write to a
-/// key must wait for the answer to the first, or the two would become siblings (concurrent values).
+/// - A read waits for earlier writes, and a write for earlier reads, because a node may reorder
+///   them.
+/// - In a client session, a write waits for earlier writes to the same key. In causal mode, a write
+///   replaces only values that the client has seen confirmed or has read. Without the wait, both
+///   values would be kept as a conflict.
 #[derive(Debug)]
 pub struct Order {
     has_session: bool,
@@ -123,15 +126,15 @@ pub struct Order {
 }
 
 impl Order {
-    /// Starts tracking a connection that has no requests in flight. `has_session` says whether the
-    /// client uses a session. If it does, a write that replaces a key's value must wait for the
-    /// answers to earlier writes to that key.
+    /// Creates the tracker for a connection with no requests in flight. Set `has_session` if the
+    /// client keeps a session (read-your-writes). Overwriting a key then has to wait until earlier
+    /// writes to that key are answered.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }
 
-    /// Registers the next request. Returns whether all earlier requests must be answered before
-    /// this one is sent.
+    /// Records `request` as the next one in the pipeline. Returns `true` if the caller must wait
+    /// for the answers to all earlier requests before sending it.
     #[must_use]
     pub fn add(&mut self, request: &Asked) -> bool {
         let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
@@ -150,13 +153,14 @@ impl Order {
 #[derive(Debug, Default)]
 struct UnansweredWriteKeys {
     keys: BTreeSet<Key>,
-    /// Whether one of the unanswered writes affects keys that are not known.
+    /// Whether some unanswered write names no single key, such as a transaction or an unparsed
+    /// line. Such a write is assumed to touch every key.
     has_unknown_keys: bool,
 }
 
 impl UnansweredWriteKeys {
-    /// Returns whether `request` may replace the value of a key that an unanswered write also
-    /// changes.
+    /// Returns whether `request` may overwrite a key that still has an unanswered write. Reads,
+    /// `incr` and `add` overwrite nothing.
     fn overlaps(&self, request: &Asked) -> bool {
         if !request.may_change() || request.adds() {
             return false;

@@ -20,9 +20,9 @@ pub struct Policy {
     pub timeout: Duration,
     /// Whether the client has other nodes to fail over to.
     pub has_others: bool,
-    /// Set this for a client whose requests can all be repeated without harm, such as those for a
-    /// lock. The client then retries every transient error. An error that it returns describes only
-    /// the last attempt, even if an earlier attempt may have been applied.
+    /// Whether the client retries every transient error. Set it only if repeating the client's
+    /// requests does no harm, as with lock requests. A returned error then describes only the last
+    /// attempt: it doesn't warn that an earlier one may have been applied.
     pub is_lasting: bool,
     /// Whether the client reaches the node over a network. Such a connection can break even though
     /// the node is still running.
@@ -30,15 +30,17 @@ pub struct Policy {
     seed: u64,
 }
 
-/// Selects which errors are retried. An `overloaded` error is retried at every level.
+/// Selects which errors a client retries. The error `overloaded` is always retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// Doesn't retry while the node is not ready or has no leader. This suits requests such as
-    /// `status`, which ask about the node's current condition.
+    /// Retries almost nothing: the request fails at once if the node is not ready or has no leader.
+    /// This suits requests such as `status`, which should report that condition.
     Little,
-    /// For requests that the Raft leader must handle, such as membership changes. Retries while
-    /// there is no leader, an earlier membership change is in progress, or a learner is catching
-    /// up. The leader's other refusals are final.
+    /// The retry level for requests that only the Raft leader handles, such as membership changes.
+    /// The leader's refusals are final, but the client keeps retrying while:
+    /// - there is no leader,
+    /// - an earlier membership change is in progress, or
+    /// - a learner is catching up.
     Leader,
     /// Retries the errors that a change of the Raft leader or a node's restart causes. This is the
     /// default for reads and writes.
@@ -63,8 +65,9 @@ impl Policy {
         let fails_over = lasts || patience == Patience::Failover;
         match error.kind() {
             ErrorKind::Node(Overloaded) => true,
-            // The node lags behind what the client has seen. If the node suggests no retry delay,
-            // it has already waited in vain to catch up, so retry only with `Patience::Lasting`.
+            // The node's data is older than what the client has already seen. Retry if the node
+            // suggests a delay. Otherwise it has probably waited in vain to catch up, and only
+            // callers that retry every transient error (`lasts`) try again.
             ErrorKind::Node(Behind) => lasts || error.retry_after().is_some(),
             ErrorKind::Node(NoLeader | NotReady) => patience != Patience::Little,
             ErrorKind::Node(Busy) => patience == Patience::Leader,

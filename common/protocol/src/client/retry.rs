@@ -32,8 +32,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// client would keep waiting after the cluster has recovered.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// A client that can fail over to other nodes shortens the timeout of a request's first attempt,
-/// but not below this value.
+/// The lower bound for the timeout of a request's first attempt. If there are other nodes to fail
+/// over to, that attempt gets only a third of the request's time, but at least this much.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 
 /// Generates the request ids by which nodes recognize a client's repeated writes.
@@ -62,9 +62,8 @@ impl RequestIds {
 pub enum Awaits {
     /// Don't wait for a daemon to start listening: report at once that it is missing.
     Nobody,
-    /// Wait for a daemon that is restarting, or that is the first to start on this machine. Don't
-    /// wait if the machine has other nodes but none with the requested name, which is probably
-    /// mistyped.
+    /// Wait for the daemon to start listening, unless the node name looks mistyped. It looks
+    /// mistyped if this machine has nodes, but none with that name.
     Known,
     /// Wait for the daemon to start listening, even if this machine has no node with the requested
     /// name yet.
@@ -89,8 +88,8 @@ impl Awaits {
 pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),
-    /// The request is not finished. Send the message from [`Attempts::next_call`] to the same node,
-    /// without a pause.
+    /// The client has sent a `status` request, and learned that the write is safe to retry. Send
+    /// the write, from [`Attempts::next_call`], to the same node at once.
     Continue,
     /// Wait this long, and then retry the request, at the next node if the client has several.
     Retry(Duration),
@@ -110,13 +109,13 @@ pub struct Attempts {
     /// The error of the latest attempt whose outcome is unknown, such as a write that timed out.
     /// `None` if there was no such attempt.
     unconfirmed_error: Option<Error>,
-    /// Whether nodes deduplicate this request, so that a retry can't apply it twice. `None` if that
-    /// depends on the replication modes of its keys, and the client has not fetched those modes
-    /// yet.
+    /// Whether nodes recognize a retry of this request, and so apply it only once. For some writes,
+    /// that depends on the replication mode of the keys. The field is then `None` until the client
+    /// has asked a node for the modes.
     is_deduplicated: Option<bool>,
-    /// The `status` request in flight, if any. Before the client retries a write of unknown
-    /// outcome, it uses `status` to learn whether the replication modes of the write's keys
-    /// deduplicate retries.
+    /// The `status` request in flight, if any. It is sent before retrying a write that may already
+    /// have been applied. Its answer gives the replication modes of the keys, which decide whether
+    /// a retry could apply the write twice.
     status_call: Option<Box<Call>>,
 }
 
@@ -136,9 +135,9 @@ impl Attempts {
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
         let depends_on_mode = if policy.is_lasting { is_for_all_modes } else { may_be_causal };
-        // Nodes deduplicate a write by its request id, but remember the id only for `REMEMBERED`.
-        // So retries must end within that time. Requests for a lock or its lease are exempt,
-        // because executing them twice does no harm.
+        // A node recognizes a retried write by its request id (`tag`), but only for the time
+        // `REMEMBERED`. A later retry could apply the write twice, so the deadline is capped below.
+        // Requests for a lock or its lease need no cap, because repeating them does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
             policy,
@@ -169,8 +168,8 @@ impl Attempts {
         &self.call
     }
 
-    /// Returns whether this request should wait for a daemon that is not listening yet. Status
-    /// requests don't wait, because their caller wants to know that the daemon is missing.
+    /// Returns whether this request waits for the daemon to start if none is listening. Requests
+    /// such as `status` don't wait, because their caller wants to learn that the daemon is down.
     pub fn awaits(&self) -> Awaits {
         match self.patience {
             _ if matches!(self.call.request, Request::Wait(_)) => Awaits::Anyone,
@@ -219,13 +218,16 @@ impl Attempts {
         }
     }
 
-    /// Decides whether a write of unknown outcome can be retried safely. That is the case if the
-    /// replication modes of all its keys, as listed in `status`, deduplicate retries. Otherwise
-    /// returns the write's earlier error, which ends the retries.
+    /// Decides whether it is safe to retry a write that may already have been applied. It is safe
+    /// if the node would recognize the duplicate. That depends on the replication modes of the
+    /// write's keys, which `status` lists.
+    ///
+    /// Returns `Ok` if the retry is safe, and the write's original error if it is not.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
-        // Whether a retry could reach a different node, which matters because causal mode
-        // deduplicates a write only on the node that received it. An agent may have switched to
-        // another member. A client with `is_lasting` is exempt, because its duplicates do no harm.
+        // Could the retry reach a different node than the first attempt? In causal mode, that node
+        // would apply the write again. It can happen if the client knows other nodes, or talks to
+        // an agent, which relays to any member. With `is_lasting`, duplicates are harmless, so
+        // ignore it.
         let may_change_node =
             (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
         if !may_change_node && !is_for_all_modes(&self.call.request) {
@@ -233,8 +235,8 @@ impl Attempts {
             return Ok(());
         }
         if !status.ready {
-            // A node that is not ready may have outdated replication modes, so it can't tell
-            // whether a retry of the write would be deduplicated.
+            // A node that is not ready may report outdated replication modes. Don't use them to
+            // decide whether retrying the write is safe.
             return Err(Failure::new(ErrorCode::NotReady, status.reason.clone()).into());
         }
         let modes_without_dedup = [Mode::Broadcast, Mode::Causal];
@@ -254,16 +256,17 @@ impl Attempts {
 
     /// Handles a call that has failed or could not be sent, and decides whether to retry.
     pub fn on_error<R>(&mut self, now: Time, error: Error, ids: &mut RequestIds) -> Step<R> {
-        // Find out whether the request may have been applied without an answer. With the policy
-        // `is_lasting`, `may_be_applied` does not report that case, so check the error's kind too.
+        // A write that got no answer may still have been applied. The error normally says so
+        // itself, but not for a client that retries everything (`is_lasting`). So also recognize
+        // this case by the kind of error.
         let is_unanswered =
             matches!(error.kind(), ErrorKind::Disconnected | ErrorKind::Node(ErrorCode::Timeout));
         let is_tagged = self.call.tag.is_some();
         if error.may_be_applied() || is_unanswered && self.policy.is_lasting && is_tagged {
             self.unconfirmed_error = Some(error.clone());
         } else if self.unconfirmed_error.is_none() && is_tagged {
-            // No attempt of this write has been applied. Retry it under a new request id, because a
-            // node would answer the old id with the refusal that it has remembered.
+            // The write has certainly not been applied, so give the retry a new request id. Nodes
+            // cache results by request id, and would answer the old id with the same error.
             self.call.tag = Some(ids.next());
         }
         let pause = self.policy.jitter(now, self.pause);
@@ -278,8 +281,8 @@ impl Attempts {
 
     fn should_retry(&self, error: &Error) -> bool {
         let is_unknown = self.unconfirmed_error.is_some() && self.is_deduplicated == Some(false);
-        // Don't retry if no daemon is listening: the code that connects has already waited for the
-        // daemon to start.
+        // Don't retry if no daemon is listening (`is_worth_it` is true for exactly those errors).
+        // The attempt to connect has already waited for the daemon to start.
         let is_absent = Awaits::Anyone.is_worth_it(error);
         // Retry a `wait` request whose network connection broke, because the remote node may still
         // be running and the network may recover.

@@ -16,7 +16,8 @@ use crate::ops::reply::ReplyLine;
 use crate::ops::request::Request;
 use crate::ops::status::Hello;
 
-/// The newest state that a session has seen. Nodes must not show the session an older state.
+/// A client's session: the newest data that the client has seen. Requests carry it, so that no node
+/// answers with older data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Seen {
@@ -26,8 +27,8 @@ pub struct Seen {
     pub context: Context,
     /// The newest Raft revision that the client has seen in this session.
     pub revision: u64,
-    /// Whether the connected node is too old to accept `Read::Seen`, so that the session's reads
-    /// must use `Read::Session` instead.
+    /// Whether the connected node runs version 0.1. That version lacks the read consistency level
+    /// `Read::Seen`, so reads use the similar `Read::Session` instead.
     pub is_for_old_node: bool,
 }
 
@@ -37,8 +38,8 @@ impl Seen {
         Self { cluster, context, revision, is_for_old_node: false }
     }
 
-    /// Adapts the session to a node's version, which `hello` reports. For a node that is too old
-    /// for `Read::Seen`, the session's reads use `Read::Session`.
+    /// Records whether the node that sent `hello` runs version 0.1. That version lacks the read
+    /// consistency level `Read::Seen`, so reads then use the similar `Read::Session`.
     pub fn for_node(self, hello: &Hello) -> Self {
         Self { is_for_old_node: lacks_seen(hello), ..self }
     }
@@ -89,20 +90,20 @@ impl Seen {
     }
 
     /// Adds the session's Raft revision and causal context to `request`, so that the node won't
-    /// answer with older data than the client has already seen. Values that the request already has
-    /// are kept.
+    /// answer with older data than the client has already seen. A revision or context that the
+    /// caller has set in `request` is not overwritten.
     pub fn tell(&self, request: &mut Request) {
-        // Don't weaken a request that exists only in raft mode to session consistency: it stays
-        // linearizable by default. Its answer is still merged into the session.
+        // Requests that need Raft, such as reads of history, are linearizable by default. Don't
+        // downgrade them to the weaker session consistency.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {
             if !read.map_or(!is_fresh, |read| read == Read::Session) {
                 return; // The request's read level overrides the session.
             }
-            // If the request has a `min_revision` field, ask for data at least as new as the
-            // session's revision. Otherwise read linearizably (`None`), the only other way to be
-            // sure of such data.
+            // The read must not return older data than the client has seen. Use `min_revision` for
+            // that if this kind of request has the field. If not, leave `read` as `None`, which
+            // means linearizable.
             *read = None;
             if let Some(min_revision) = options.min_revision {
                 *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
@@ -116,15 +117,17 @@ impl Seen {
     }
 }
 
-/// Returns whether the node that sent `hello` is too old (version 0.1) to accept `Read::Seen`.
-/// Clients then use `Read::Session`, which returns equally recent data. The difference is that
-/// `Read::Session` waits, instead of failing, if the cluster never had the requested revision.
+/// Returns whether the node that sent `hello` runs version 0.1, which lacks the read consistency
+/// level `Read::Seen`. Clients then use `Read::Session`.
+///
+/// Both levels wait until the node has reached a given revision. If the cluster never had that
+/// revision, `Seen` fails at once, while `Session` keeps waiting.
 pub fn lacks_seen(hello: &Hello) -> bool {
     hello.version.starts_with("0.1.")
 }
 
-/// Returns whether `request` takes part in the client's session, which keeps nodes from showing the
-/// client older data than it has already seen.
+/// Returns whether session consistency applies to `request`. If so, the client should send what it
+/// has seen along with the request, and record what the answer shows.
 pub fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
     let is_requested = request.read() == Some(Read::Session);
@@ -137,7 +140,8 @@ fn context(text: Option<&str>) -> Result<Context, Error> {
     })
 }
 
-/// The fields of a result that a session needs.
+/// The fields of a reply that tell how recent its data is. The client records them, so that its
+/// later reads don't return older data.
 #[derive(Deserialize)]
 struct SessionReplyFields {
     context: Option<String>,

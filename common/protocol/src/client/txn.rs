@@ -14,12 +14,13 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use crate::ops::txn::Txn;
 
-/// Builds the request for `transaction`. It uses the older operation `txn`, which all daemons
-/// support, if that can express the transaction. Otherwise it uses `transact`, or `transact_fenced`
-/// if there is a `fence`.
+/// Builds the request for `transaction`, choosing one of three operations:
+/// - `txn` where possible. It is the most limited, but all daemons support it.
+/// - `transact_fenced` if there is a fencing token (`fence`).
+/// - `transact` otherwise.
 ///
-/// Set `has_bounds` if the user gave a key range by its start and end. This rules out `txn`, so
-/// that its limits don't apply even if the range equals a prefix.
+/// Set `has_bounds` if the user gave a key range by its start and end. Then `txn` is never chosen,
+/// even if the range happens to equal a prefix, so its size limits don't apply.
 ///
 /// # Errors
 ///
@@ -57,8 +58,8 @@ pub fn general(request: &Request) -> Option<Transaction> {
     }
 }
 
-/// Parses `line`, the answer to the transaction `request`. An answer to the older operation `txn`
-/// is converted to the result type of `transact`.
+/// Parses `line`, the answer to the transaction `request`. The result has the same type whether the
+/// request was sent as `transact` or as the simpler `txn`.
 ///
 /// # Errors
 ///
@@ -107,9 +108,10 @@ fn op_of(step: &Step) -> Option<Request> {
     (Step::try_from(op.clone()).as_ref() == Ok(step)).then_some(op)
 }
 
-/// Converts the result of one operation in the older `txn` format to the format of `transact`. Two
-/// things stay unset, because `txn` doesn't report them: the revisions of a key's previous value,
-/// and the `revision` at which to continue a truncated list.
+/// Converts the result of one step of a `txn` request to the richer result type of `transact`.
+///
+/// `txn` reports less, so some fields stay unset. A key's previous value has no revisions, and a
+/// truncated list has no `revision` at which to read the rest.
 fn to_step_done(op: &Request, done: OpDone) -> StepDone {
     let page = |item: Option<Item>| Page { items: item.into_iter().collect(), ..Page::default() };
     let previous = |Written { previous: value, previous_b64: value_b64, .. }| {

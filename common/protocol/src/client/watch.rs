@@ -37,8 +37,8 @@ pub const PROGRESS: Duration = Duration::from_secs(1);
 /// mode, has no leader.
 pub const SILENCE_MAX: Duration = PROGRESS.saturating_mul(3);
 
-/// The timeout for connecting to a node. It is short because a live node accepts a connection at
-/// once, and the driver does nothing else meanwhile.
+/// The timeout for connecting a watch to a node. It is short, because a live node accepts a
+/// connection at once, and the client's event loop is blocked meanwhile.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 /// An event that [`Watches`] reports. A watch is identified by its index in the list of requests.
@@ -49,8 +49,8 @@ pub enum Event {
     Changes(usize, Changes),
     /// The watch with this index has delivered all changes up to this revision.
     Progress(usize, u64),
-    /// The watch with this index has already seen this revision, but its current node has not
-    /// reached it.
+    /// The node is at an older revision than a watch has already seen. Holds the watch's index and
+    /// the revision that it has seen.
     ///
     /// The node may just be lagging. Or the cluster was restored from an older backup, in which
     /// case the watch can't continue. To find out which, send the request that [`has_reached`]
@@ -70,11 +70,11 @@ pub enum Event {
 pub struct Watches {
     all: Vec<(Request, WatchPosition)>,
     policy: Policy,
-    /// Whether the watches are a replay: they read a node's stored history, and skip compacted
-    /// revisions instead of failing. See [`Self::replay`].
+    /// Whether the watches are used to read past changes from one node's history (see
+    /// [`Self::replay`]). If so, they skip compacted revisions instead of failing.
     is_replay: bool,
-    /// When the watches replay history, they skip revisions that the node has compacted. This is
-    /// the highest revision to which any of them has skipped.
+    /// The revision at which reading history continued after skipping compacted revisions; 0 if
+    /// none were skipped. With several watches or skips, this is the highest such revision.
     skipped_to: u64,
     phase: WatchPhase,
     last_heard_at: Time,
@@ -91,8 +91,8 @@ enum WatchPhase {
     /// and the time since which the client has been waiting for the next confirmation.
     Requested(usize, Time),
     Running,
-    /// The watches are replaying history, and some requests to start or cancel them are unanswered.
-    /// Holds the number of those requests, and the time from which their timeout counts.
+    /// The client is reading past changes, and waits for replies to its `watch` or `cancel`
+    /// requests. Holds the number of missing replies, and the start time of their timeout.
     AwaitingReplies(usize, Time),
 }
 
@@ -105,8 +105,8 @@ struct WatchLineEnvelope {
 }
 
 impl Watches {
-    /// Starts the given `watch` requests. One of them should ask for progress reports every
-    /// [`PROGRESS`], or a node without changes counts as silent.
+    /// Starts the given `watch` requests. At least one should ask for progress notifications every
+    /// [`PROGRESS`]. Otherwise, while no key changes, the node sends nothing and appears to hang.
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
         let all = requests.into_iter().map(|request| (request, WatchPosition::default())).collect();
         let phase = WatchPhase::Disconnected(now);
@@ -133,12 +133,12 @@ impl Watches {
         watches
     }
 
-    /// Starts watches that replay the history that one node still keeps. They skip compacted
-    /// revisions instead of failing.
+    /// Starts watches that read past changes from one node's history. They skip compacted revisions
+    /// instead of failing.
     ///
-    /// All watches start at once, to read as much as possible before the node compacts more. If the
-    /// node ends one because of compaction, slow reading or a cancellation, only that watch
-    /// restarts, on the same connection.
+    /// All watches start at once, to read as much as possible before the node compacts more. The
+    /// node may end a watch because of compaction, slow reading or a cancellation. That watch then
+    /// restarts on the same connection, and the others keep running.
     pub fn replay(now: Time, requests: Vec<Request>, mut policy: Policy) -> Self {
         policy.has_others = false;
         Self { is_replay: true, ..Self::new(now, requests, policy) }
@@ -150,9 +150,9 @@ impl Watches {
         self.all[watch].1.resume()
     }
 
-    /// Makes the watch with index `watch` start in the middle of its first revision. It omits that
-    /// revision's changes up to and including the change to the key `last`, which the caller has
-    /// already handled.
+    /// Skips changes that the caller has already handled, when a watch resumes partway through a
+    /// revision. In its first revision, the watch with index `watch` omits all changes up to and
+    /// including the one to the key `last`.
     pub fn pass_over(&mut self, watch: usize, last: Key) {
         self.all[watch].1.pass_over(last);
     }
@@ -162,7 +162,8 @@ impl Watches {
         matches!(self.phase, WatchPhase::Running)
     }
 
-    /// Forgets the positions of all watches, and restarts the watches at the time `at`.
+    /// Restarts all watches from their original requests at the time `at`, forgetting which changes
+    /// they have already delivered.
     pub fn start_over(&mut self, at: Time) {
         for (_, position) in &mut self.all {
             *position = WatchPosition::default();
@@ -185,16 +186,18 @@ impl Watches {
                 .any(|output| matches!(output, Output::Event(Event::Changes(..))))
     }
 
-    /// For watches that replay history: returns the highest revision to which a watch had to skip
-    /// because of compaction, or 0. No change from that revision on was skipped.
+    /// Returns the revision from which the history that was read has no gaps. Watches made by
+    /// `replay` skip compacted revisions, so earlier changes may be missing. Returns 0 if nothing
+    /// was skipped.
     pub fn skipped_to(&self) -> u64 {
         self.skipped_to
     }
 
-    /// Finds out how far the watches of a history replay have got, which updates [`Self::resume`].
-    /// Use it if the node sends no progress notifications, for example because it has no leader.
+    /// Asks the node which revision each watch has reached, so that [`Self::resume`] advances. Use
+    /// it if the node sends no progress notifications, for example because it has no leader. It
+    /// works only for watches made by `replay`.
     ///
-    /// It cancels each watch, because the node's final message for a watch contains the revision
+    /// It works by cancelling each watch: the node's last message for a watch gives the revision
     /// reached. The watch then restarts from that revision.
     pub fn ask_for_positions(&mut self, now: Time) {
         if !self.is_replay || !self.is_running() {
@@ -287,8 +290,8 @@ impl Watches {
             let refusal = decode::result::<WatchBegun>(line).err();
             return self.on_error(now, refusal.unwrap_or_else(decode::contradictory));
         };
-        // An id beyond the watches' indexes belongs to a `cancel` request. Ignore that reply,
-        // because the cancelled watch reports its end in a message of its own.
+        // Watch requests use the watch's index as their id, and `cancel` requests use higher ids.
+        // Ignore the reply to a `cancel`: the node reports the watch's end in a separate message.
         let Some(watch) = usize::try_from(*id).ok().filter(|index| *index < self.all.len()) else {
             return Ok(());
         };
@@ -298,9 +301,10 @@ impl Watches {
         }
     }
 
-    /// Restarts a watch that replays history, after the node has refused or ended it. If `why` is a
-    /// compaction error, the watch skips to the oldest revision that the node still has. Any error
-    /// other than compaction or `slow_consumer` is passed to `on_error` instead.
+    /// Handles the node refusing or ending a watch that reads past changes. Depending on `why`:
+    /// - No error, or `slow_consumer`: restarts the watch where it stopped.
+    /// - A compaction error: restarts it at the oldest revision that the node still has.
+    /// - Any other error: reconnects or fails, as `on_error` decides.
     fn on_replay_end(&mut self, now: Time, watch: usize, why: Option<Error>) -> Result<(), Error> {
         if let Some(error) = why.filter(|error| error.code() != Some(ErrorCode::SlowConsumer)) {
             let Some(floor) = error.compact_revision() else { return self.on_error(now, error) };
@@ -312,8 +316,8 @@ impl Watches {
     }
 
     fn reconnect_at(&mut self, until: Time) {
-        // Before disconnecting, drop the requests that are not sent yet. Sending one would open a
-        // new connection before the time `until`.
+        // Drop the queued requests. Sending one would reconnect at once, but the client must stay
+        // disconnected until the time `until`.
         self.outputs.retain(|output| !matches!(output, Output::Send(..)));
         self.outputs.push_back(Output::Disconnect);
         self.phase = WatchPhase::Disconnected(until);
@@ -383,9 +387,9 @@ impl Watches {
         Ok(())
     }
 
-    /// Returns the time at which the client suspects a network partition, unless the node sends
-    /// something first. Returns `None` if there are no watches, or if the silence was already
-    /// reported and there is no other node to switch to.
+    /// Returns the time at which the node counts as unresponsive, if it sends nothing until then.
+    /// Returns `None` if there would be nothing to do at that time: either there are no watches, or
+    /// the silence is already reported and the client has no other node to try.
     fn silent_at(&self) -> Option<Time> {
         let matters = !self.all.is_empty() && (!self.is_silent || self.policy.has_others);
         matters.then(|| self.last_heard_at + SILENCE_MAX)
@@ -401,9 +405,9 @@ impl Machine for Watches {
             || serde_json::from_slice::<WatchLineEnvelope>(line).map_err(unreadable);
         if self.is_replay {
             let WatchLineEnvelope { id, ok } = parse_envelope()?;
-            // Restart the timeout for outstanding replies whenever any line arrives, because a
-            // reply may be queued behind megabytes of watch events. A line with `ok` is one of
-            // those replies.
+            // A line with the field `ok` is a reply to a request, so one reply fewer is
+            // outstanding. Any line restarts the timeout for the remaining replies, because they
+            // may be queued behind megabytes of watch events.
             self.await_replies(
                 now,
                 self.awaited_replies().saturating_sub(usize::from(ok.is_some())),
@@ -495,10 +499,12 @@ fn start_revision_mut(request: &mut Request) -> Option<&mut Option<u64>> {
     }
 }
 
-/// Builds a read that checks whether a watch can continue at a node that has not reached
-/// `revision`. The read fails with `bad_request` if the cluster never had that revision, as after a
-/// restore from an older backup. Any other failure means that the node is lagging or partitioned,
-/// and the watch should keep waiting.
+/// Builds a read that finds out why a node has not reached `revision`, which a watch has already
+/// seen.
+///
+/// If the read fails with `bad_request`, the cluster never had that revision, as after a restore
+/// from an older backup. The watch can't continue. Any other failure means that the node is lagging
+/// or partitioned, and the watch should keep waiting.
 pub fn has_reached(selection: &Selection, revision: u64) -> Request {
     let prefix = match selection {
         Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),

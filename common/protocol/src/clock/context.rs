@@ -14,9 +14,11 @@ use crate::identity::NodeId;
 /// The maximum number of individual writes (dots) that a client's causal context lists besides its
 /// vector clock.
 ///
-/// Excess writes no longer count as seen, so the client's next put or delete does not replace their
-/// values. Nodes still wait for those writes before they serve the client. The alternative, raising
-/// the vector clock, could replace a value that the client never saw.
+/// A write that is evicted from the list counts as unseen, so the client's next put or delete
+/// leaves its value in place. A node must still have that write before it serves the client.
+///
+/// Adding the evicted write to the vector clock would be unsafe. It would mark all earlier writes
+/// of its node as seen, so the client could overwrite values that it never saw.
 const DOTS_MAX: usize = 64;
 
 /// A causal context: the writes that a client has read or made in causal mode.
@@ -32,8 +34,8 @@ const DOTS_MAX: usize = 64;
 pub struct Context {
     clock: VectorClock,
     dots: BTreeSet<Dot>,
-    /// Further writes that a node must have received before it serves this client. They don't count
-    /// as seen by the client, so the client's own writes don't replace them.
+    /// Writes that a node must have before it serves this client, but that are not marked as seen
+    /// by the client. A put or delete overwrites only seen values, so it leaves these in place.
     awaited: VectorClock,
 }
 
@@ -49,8 +51,8 @@ impl Context {
         self.clock.contains(dot) || self.dots.contains(&dot)
     }
 
-    /// Iterates over the writes that a node must have received before it serves the client with
-    /// this causal context. Each item also stands for all earlier writes from the same node.
+    /// Iterates over the writes that a node must have before it serves the client with this causal
+    /// context. An item such as `node1:5` means all writes of `node1` up to number 5.
     pub fn iter(&self) -> impl Iterator<Item = Dot> + '_ {
         self.clock.iter().chain(self.dots.iter().copied()).chain(self.awaited.iter())
     }
@@ -73,9 +75,9 @@ impl Context {
         self.normalize();
     }
 
-    /// Requires a node to have received the writes in `clock` before it serves the client with this
-    /// causal context. The writes don't count as seen, so the client's own writes don't replace
-    /// them.
+    /// Makes nodes wait until they have the writes in `clock` before they serve this client. The
+    /// writes are not marked as seen. A put or delete overwrites only seen values, so it leaves
+    /// these in place.
     #[doc(hidden)]
     pub fn wait_for(&mut self, clock: &VectorClock) {
         self.awaited.merge(clock);
@@ -90,12 +92,12 @@ impl Context {
         self.normalize();
     }
 
-    /// Chooses which individual write (dot) to evict from a causal context that lists too many: the
-    /// oldest write of the node with the most entries.
+    /// Chooses which write (dot) to evict when the causal context lists too many: the oldest write
+    /// of the node with the most dots.
     ///
-    /// The oldest write overall can't be determined, because the counters of different nodes are
-    /// not comparable. And a node's only entry should stay, because it may be the client's latest
-    /// write.
+    /// Counters of different nodes are not comparable, so there is no oldest write overall.
+    /// Choosing the node with the most dots spares a node's only dot, which may be the client's
+    /// latest write.
     fn first_of_busiest_node(&self) -> Option<Dot> {
         let dots: Vec<Dot> = self.dots.iter().copied().collect();
         let of_nodes = dots.chunk_by(|dot, next| dot.node == next.node);
@@ -146,7 +148,7 @@ impl fmt::Display for Context {
     }
 }
 
-/// The error for a text that is not a valid context.
+/// The error for a text that can't be parsed as a causal context.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid context; use the `context` of an earlier reply")]
 pub struct ContextError(String);

@@ -8,15 +8,15 @@ use crate::identity::{Incarnation, NodeId};
 /// that use doubles for all numbers.
 pub const CLOCK_MAX: u64 = (1 << 53) - 1;
 
-/// The largest Lamport clock value that is accepted from a peer. The gap up to [`CLOCK_MAX`] leaves
-/// room for more writes than a node will ever make.
+/// The largest Lamport clock value that is accepted from a peer. It is half of [`CLOCK_MAX`], so a
+/// node that adopts a peer's value can keep counting without ever reaching that limit.
 pub const CLOCK_PEER_MAX: u64 = 1 << 52;
 
 /// A write's position in logical time: a Lamport clock, with ties broken by node id (Lamport 1978).
 ///
-/// Versions compare by `clock`, then `node`, then `incarnation`. The incarnation keeps versions
-/// unique: a restarted node has forgotten the clock values of writes that reached no peer, and
-/// could use those values again.
+/// Remaining ties are broken by `incarnation`, the number of times that the node has started. It is
+/// needed because a restarted node may reuse clock values: it has forgotten its writes that reached
+/// no peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// The Lamport timestamp, which is higher than every timestamp that the writer had seen.

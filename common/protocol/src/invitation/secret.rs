@@ -11,8 +11,8 @@ use crate::invitation::token::{decode, encode};
 use crate::invitation::{Invitation, Invitations, Verifier};
 use crate::term::Stamp;
 
-/// The prefix of a cluster secret. It begins like a token's prefix, so that the same scanners for
-/// leaked secrets find both.
+/// The text at the start of every cluster secret. Join tokens also start with `distdb1_`, so a
+/// scanner for leaked credentials finds both with one pattern.
 pub const PREFIX: &str = "distdb1_secret_";
 
 /// The most secrets that a cluster accepts at a time. A rotation needs two.
@@ -22,7 +22,8 @@ pub const SECRETS_MAX: usize = 8;
 /// needs.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The value of `Invitation::uses` that marks a cluster secret. A token always has fewer uses.
+/// The value of `Invitation::uses` that marks a cluster secret, with which any number of nodes can
+/// join. An ordinary invitation always has a lower value.
 const UNLIMITED_USES: u32 = u32::MAX;
 
 /// The length of a secret after its prefix: 32 bytes and a checksum, in base64.
@@ -32,7 +33,8 @@ const ENCODED_CHARS: usize = 48;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClusterSecret(pub [u8; 32]);
 
-/// The reason why a text is not a valid cluster secret. No message quotes the text.
+/// The reason why a text is not a valid cluster secret. The error messages never include the text,
+/// so that they can't leak a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     #[error("it is empty; distdbctl secret prints a new secret")]
@@ -76,8 +78,9 @@ impl Invitation {
     /// Creates the invitation that represents a cluster secret, with which any number of nodes can
     /// join.
     ///
-    /// It gets the highest `number`, so that a full table of invitations drops it last. The cluster
-    /// thus remembers a withdrawn secret, however many invitations are created later.
+    /// When the table of invitations is full, the one with the lowest `number` is dropped. A secret
+    /// gets the highest `number`, so later invitations can't push out the record that it was
+    /// withdrawn.
     #[doc(hidden)]
     pub fn of_secret(verifier: Verifier) -> Self {
         Self {
@@ -108,16 +111,17 @@ impl Invitations {
         accepted.map(|entry| entry.verifier.id()).collect()
     }
 
-    /// Returns whether the cluster should start to accept `secret`, a cluster secret found in a
-    /// member's configuration. It should if it currently accepts no secret, and `secret` was never
-    /// withdrawn.
+    /// Returns whether the cluster should start to accept `secret`, a shared join secret from a
+    /// member's configuration. Two things must hold: the cluster accepts no secret at present, and
+    /// this one was never withdrawn.
     #[doc(hidden)]
     pub fn would_adopt(&self, secret: InvitationId) -> bool {
         self.get(secret).is_none() && self.secrets().is_empty()
     }
 
-    /// Clears each cluster secret's record of the node that last joined with it. Call this when the
-    /// membership changes. A secret records only its latest user, because its uses are unlimited.
+    /// Forgets which node last joined with each cluster secret (a reusable invitation). Call this
+    /// after a membership change. That change uses the record to recognize a node that replaces a
+    /// voter of the same name.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
         let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();
@@ -129,8 +133,8 @@ impl Invitations {
         }
     }
 
-    /// Drops all invitations except withdrawn cluster secrets. Those are remembered so that the
-    /// cluster doesn't accept them again when it finds them in a member's configuration.
+    /// Drops all invitations except withdrawn cluster secrets. A withdrawn secret may still be in a
+    /// member's configuration, and without this record the cluster would accept it again.
     #[doc(hidden)]
     pub fn keep_only_removed_secrets(&mut self) {
         Arc::make_mut(&mut self.0).retain(|_, entry| entry.is_secret() && entry.is_withdrawn);

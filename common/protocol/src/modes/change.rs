@@ -17,20 +17,21 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeTable, Rule};
 
-/// How long the members have to consent to a change of a prefix's replication mode. Meanwhile,
-/// writes to the affected keys are refused. The unit is ticks of the Raft leader's clock, which
-/// occur each quarter of a second or each heartbeat.
+/// The timeout for changing a prefix's replication mode: all members must confirm within this many
+/// ticks that they store no affected key. Writes to those keys are refused meanwhile. The Raft
+/// leader ticks every 250 ms, or at each heartbeat.
 const CONSENT_TICKS: u8 = 8;
 
-/// A change of the mode table that needs the consent of all members.
+/// A request to change the replication mode of a key prefix. It takes effect only after every
+/// member has confirmed that it stores none of the affected keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeChange {
     /// The index of the Raft log entry that requested this change of a prefix's replication mode.
     pub index: u64,
     pub prefix: String,
     pub rule: Rule,
-    /// How many more ticks of the leader's clock the members have to consent to the mode change,
-    /// before it is abandoned.
+    /// The time left for all members to confirm the change of replication mode, in timer ticks of
+    /// the Raft leader. At 0, the change is abandoned.
     ticks_left: u8,
     /// The members that have consented to the mode change, by reporting that they store none of the
     /// keys whose mode would change.
@@ -66,9 +67,11 @@ impl ModeTable {
         self.change().filter(|change| change.stage == Stage::Open)
     }
 
-    /// Returns whether switching `prefix` to `rule` requires every member to confirm that it stores
-    /// none of the affected keys. That is the case if the keys are not in raft mode, and existing
-    /// values could not be kept under `rule`.
+    /// Returns whether every member must confirm that it has no affected keys before `prefix` can
+    /// switch to the replication setting `rule`.
+    ///
+    /// That is needed when existing keys could not be kept, and are in causal or broadcast mode. In
+    /// those modes, a member may hold keys that no other node knows.
     pub fn needs_consent(&self, prefix: &str, rule: Rule) -> bool {
         let before = self.rule_of(prefix);
         before.mode() != Mode::Raft && !before.may_become(rule)
@@ -110,8 +113,9 @@ impl ModeTable {
         true
     }
 
-    /// Counts down the timeout of the pending mode change by one tick of the leader's clock. At
-    /// zero, the change is abandoned, because not all members have consented in time.
+    /// Counts down the timeout of a pending change of replication mode, by one timer tick of the
+    /// Raft leader. If it reaches 0 before all members have confirmed the change, the change is
+    /// abandoned.
     pub fn tick(&mut self) {
         let Some(index) = self.open_change().map(|change| change.index) else { return };
         self.update_open_change(index, |change| {

@@ -14,7 +14,8 @@ request_struct! {
     Allow(who: String, rights: Vec<Right>) {
         /// The key prefix that the permissions cover; empty for all keys.
         prefix: String = String::new(),
-        /// Confirms adding the first rule, which locks out all other users.
+        /// Must be true to add the cluster's first access rule, because that rule locks out all
+        /// other users.
         yes: bool = false,
     }
 }
@@ -55,7 +56,7 @@ request_struct! {
 }
 
 request_struct! {
-    /// Asks whether a user or a group has a permission on this node.
+    /// Asks this node whether the access rules give a user or a group a permission.
     Inquiry(who: String, right: Right) {
         /// The key or key prefix for which to check the permission; empty for all keys.
         key: String = String::new(),
@@ -75,7 +76,8 @@ pub struct AccessRules {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     pub allowed: bool,
-    /// The rule that grants the permission, if a rule is needed.
+    /// The access rule that grants the permission. There is none if the permission is denied, or if
+    /// the user needs no rule, like root.
     pub rule: Option<AccessRule>,
     /// A human-readable explanation of the result.
     pub reason: String,

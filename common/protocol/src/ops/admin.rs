@@ -20,8 +20,8 @@ use crate::ops::watch_event::{EventKind, EventKinds};
 /// a failed disk.
 const DELAY_MS_MAX: f64 = 60_000.0;
 
-/// The largest offset of a `clock` fault: a century in either direction. Within that range, years
-/// keep four digits and JSON numbers stay exact.
+/// The largest clock offset that fault injection accepts: a century in either direction. Within
+/// that range, years keep four digits, and timestamps stay exact as JSON numbers.
 const OFFSET_MS_MAX: f64 = 100.0 * 365.25 * 86_400_000.0;
 
 request_struct! {
@@ -43,8 +43,8 @@ pub struct FilteredWatch {
     pub events: EventKinds,
 }
 
-/// - `events` (list of `put`, `delete`, `expire`): Only events of these kinds are sent; default:
-///   all. A key that ends with its lease is an `expire`, not a `delete`.
+/// - `events` (list of `put`, `delete`, `expire`): The kinds of events that the watch sends;
+///   default: all. A key that is removed because its lease ends gives an `expire`, not a `delete`.
 impl JsonField for EventKinds {
     fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let kinds: Option<Vec<EventKind>> = from.read("events")?;
@@ -62,13 +62,13 @@ request_struct! {
 }
 
 request_struct! {
-    /// The `sync` request, which makes this node merge the keys of every connected peer into its
-    /// own again.
+    /// The `sync` request, which makes this node fetch the keys of every connected peer and merge
+    /// them into its own copy.
     #[derive(Default)]
     Sync() {
         /// Synchronizes only the keys with this prefix.
         prefix: Option<String> = None,
-        /// Only reports what would change.
+        /// Reports what the sync would change, without changing anything.
         dry_run: bool = false,
     }
 }
@@ -87,7 +87,7 @@ request_struct! {
 request_struct! {
     /// Removes or promotes a member, given by name or id.
     OfMember(member: String) {
-        /// Only reports what would change.
+        /// Reports the effect of removing or promoting the member, without doing it.
         dry_run: bool = false,
     }
 }
@@ -96,7 +96,8 @@ request_struct! {
     /// Sets how many of the cluster's members are Raft voters.
     #[derive(Default)]
     Seats() {
-        /// The number of voters; omit it to only read the settings.
+        /// The desired number of Raft voters. Omit it to read the current settings without changing
+        /// them.
         seats: Option<usize> = None,
     }
 }
@@ -109,7 +110,8 @@ request_struct! {
         member: Option<String> = None,
         /// Includes the names of keys and prefixes in the diagnostics.
         keys: bool = false,
-        /// Returns the data for `distdbctl top` instead, with prefixes and the values of locks.
+        /// Returns the activity data that `distdbctl top` shows, instead of diagnostics. That data
+        /// includes key prefixes and the values of locks.
         activity: bool = false,
     }
 }
@@ -126,7 +128,7 @@ request_struct! {
 request_struct! {
     /// Sets the mode of all keys with a prefix.
     ModeSet(prefix: String, rule: Rule) {
-        /// Only checks whether the change is possible.
+        /// Checks whether the replication mode can be changed, without changing it.
         dry_run: bool = false,
     }
 }
@@ -135,7 +137,8 @@ request_struct! {
     /// Explains why reads or writes work or fail.
     #[derive(Default)]
     Explain() {
-        /// The key whose replication mode is checked; default: the cluster's mode.
+        /// Explains requests for this key, according to its replication mode. Without a key, the
+        /// cluster's default mode is assumed.
         key: Option<Key> = None,
         /// Whether to explain reads or writes; default: both.
         purpose as "for": Option<Purpose> = None,

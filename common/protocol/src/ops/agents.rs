@@ -12,7 +12,8 @@ use crate::ops::trust::{Invite, OpenInvitation};
 pub const AGENT: &str = "agent";
 
 request_struct! {
-    /// Creates an invitation for agents.
+    /// Creates an invitation with which agents can enrol and get the permissions of `role`. An
+    /// agent is a daemon that stores no keys, and relays its clients' requests to a member.
     #[non_exhaustive]
     AgentInvite(role: NodeName) {
         /// Only an agent with this name may enrol. It replaces an existing agent with the same
@@ -28,8 +29,8 @@ request_struct! {
 }
 
 impl AgentInvite {
-    /// Converts this request to invite agents into a request to invite members, which has the same
-    /// fields except for the role.
+    /// Returns this agent invitation's name, number of uses, TTL and secret hash as an `Invite`,
+    /// the type for inviting members. The role is left out.
     #[doc(hidden)]
     pub fn terms(&self) -> Invite {
         let Self { role: _, name, uses, ttl_ms, verifier } = self.clone();
@@ -38,7 +39,8 @@ impl AgentInvite {
 }
 
 request_struct! {
-    /// Revokes an agent.
+    /// Removes the agent (a daemon that relays client requests) with this name from the cluster,
+    /// and ends its connections.
     #[non_exhaustive]
     AgentRevoke(name: NodeName) {}
 }
@@ -59,7 +61,8 @@ request_struct! {
 pub struct AgentRevoked {
     /// Whether the agent existed.
     pub changed: bool,
-    /// The invitation that the agent enrolled with, if that invitation still admits agents.
+    /// The invitation that the revoked agent enrolled with, if it is still valid. Whoever has its
+    /// token can then enrol again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_invitation: Option<InvitationId>,
 }
@@ -104,25 +107,26 @@ pub struct ListedAgent {
     pub role: NodeName,
     /// The agent's public key.
     pub key: String,
-    /// When the agent was last recorded as connected, in Unix milliseconds. A connected agent is
-    /// recorded at least hourly.
+    /// When the cluster last recorded the agent as connected, in Unix milliseconds. While the agent
+    /// stays connected, this is updated at least hourly.
     pub seen_ms: u64,
     /// When the agent expires if it stays disconnected, in Unix milliseconds.
     pub expires_ms: u64,
-    /// Whether the agent is connected. Omitted if it might be connected to a member older than
-    /// version 0.5.0.
+    /// Whether the agent is connected to a member. Omitted if that is unknown, because members
+    /// older than version 0.5.0 don't report their agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connected: Option<bool>,
     /// The member that the agent is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<NodeName>,
-    /// When the agent disconnected, in Unix milliseconds. Equals `seen_ms` if that happened before
-    /// this node started.
+    /// When the agent disconnected, in Unix milliseconds. If that was before the answering node
+    /// started, the exact time is unknown, and `seen_ms` is given instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since_ms: Option<u64>,
 }
 
-/// How many of the enrolled agents the reachable members report as connected.
+/// How many of the cluster's agents (daemons that relay client requests) are connected to a
+/// reachable member, and how many are not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AgentCounts {

@@ -18,7 +18,8 @@ request_struct! {
         /// Backs up only the changes after this revision. Fails with `compacted` if they are no
         /// longer kept.
         since: Option<u64> = None,
-        /// The cluster that `since` refers to. Any other cluster fails with `compacted`.
+        /// The id of the cluster that the revision `since` comes from. If the node belongs to
+        /// another cluster, the request fails with `compacted`.
         cluster: Option<ClusterId> = None,
     }
 }
@@ -35,7 +36,8 @@ request_struct! {
     /// Fetches the next chunk of the backup that was begun on this connection.
     #[derive(Default)]
     BackupMore() {
-        /// After the last chunk of an incremental backup: begins a full backup of the same moment.
+        /// Begins a full backup at the same revision as the incremental backup just fetched. Set it
+        /// only after that backup's last chunk.
         full: bool = false,
     }
 }
@@ -43,8 +45,8 @@ request_struct! {
 /// A chunk of a backup file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPiece {
-    /// The next bytes of the file. Empty if nothing has changed since this connection's last
-    /// backup.
+    /// The next bytes of the backup file. Empty if no data has changed since the previous backup on
+    /// this connection.
     pub data_b64: Base64Bytes,
     /// Whether the backup has another chunk, which `backup_more` fetches.
     pub more: bool,
@@ -59,13 +61,13 @@ pub struct BackedUp {
     pub unix_ms: u64,
 }
 
-/// The latest backup of a cluster in broadcast mode. Such a cluster has no log to record it in, so
-/// nodes pass this value along with their messages. It holds an age rather than a timestamp, so the
-/// nodes' clocks need not agree.
+/// How long ago a cluster in broadcast mode was last backed up. Such a cluster has no Raft log to
+/// record this in, so nodes piggyback it on their messages. It is an age rather than a timestamp,
+/// so the nodes' clocks need not agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackup {
-    /// The Lamport clock of the node to which the backup was reported. The report with the highest
-    /// clock is the latest.
+    /// The Lamport timestamp at which a node was told of this backup. Of two backups, the one with
+    /// the higher timestamp counts as the latest.
     #[doc(hidden)]
     pub clock: u64,
     #[doc(hidden)]

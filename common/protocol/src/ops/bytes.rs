@@ -43,9 +43,10 @@ impl TextBytes {
         &self.0
     }
 
-    /// Sends the value as a raw attachment after the message's JSON, and returns the attachment's
-    /// number. Returns `None` if the value must go into the JSON instead: it is short, or the
-    /// message is a plain JSON line rather than a binary frame.
+    /// Attaches the value as raw bytes to the binary message that this thread is serializing, which
+    /// avoids JSON escaping. Returns the attachment's index, to be written in the JSON in place of
+    /// the value. Returns `None`, and attaches nothing, if the value is short or the message is
+    /// plain JSON.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -69,9 +70,10 @@ impl From<Vec<u8>> for Base64Bytes {
 }
 
 impl Base64Bytes {
-    /// Sends the value as a raw attachment after the message's JSON, and returns the attachment's
-    /// number. Returns `None` if the value must go into the JSON instead: it is short, or the
-    /// message is a plain JSON line rather than a binary frame.
+    /// Attaches the value as raw bytes to the binary message that this thread is serializing, which
+    /// avoids base64. Returns the attachment's index, to be written in the JSON in place of the
+    /// value. Returns `None`, and attaches nothing, if the value is short or the message is plain
+    /// JSON.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -106,9 +108,11 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
-/// Converts `value` to either text or base64, like [`split`], but keeps requests with many values
-/// small. Text of more than 128 bytes becomes base64 if JSON escaping would more than double its
-/// length. A value that will be sent as a raw attachment is not scanned, and counts as base64.
+/// Chooses whether a request sends `value` as text or as base64. Exactly one result is `Some`.
+///
+/// To keep requests small, this picks base64 in two more cases than [`split`]:
+/// - The value is text of over 128 bytes, and JSON escaping would more than double it.
+/// - The value will be sent as raw bytes outside the JSON, so checking for text would be wasted.
 pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     const SHORT_BYTES_MAX: usize = 128;
     let bytes = value.as_bytes();
@@ -119,9 +123,10 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
     split(value)
 }
 
-/// Returns whether a value is sent as a JSON string rather than as base64. It must be UTF-8. Also,
-/// its escaped length must not exceed the base64 length of the value or of one mebibyte, whichever
-/// is greater.
+/// Returns whether a value is sent as a JSON string rather than as base64. It is if both hold:
+/// - It is valid UTF-8.
+/// - After JSON escaping, it is no longer than its base64 form. Values below 1 MiB get the same
+///   allowance as a value of 1 MiB.
 ///
 /// This rule must never change, because the encoded length decides whether a transaction is refused
 /// as too large.
@@ -232,8 +237,8 @@ impl<'de> Deserialize<'de> for Base64Bytes {
     }
 }
 
-/// A serde visitor for a value in either encoding. It copies the value only once, from the line
-/// into the bytes that the store keeps.
+/// Whether a value is encoded in JSON as plain text or as base64. It is also the serde visitor that
+/// decodes the value, with a single copy from the input into the buffer that the store keeps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ValueEncoding {
     Text,

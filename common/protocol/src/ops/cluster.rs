@@ -33,7 +33,7 @@ pub struct Settings {
     pub seats: usize,
     /// The current number of voters.
     pub voters: usize,
-    /// The cluster version.
+    /// The cluster version, a number that decides which features and data formats the members use.
     pub version: u32,
     /// Whether the request has changed the cluster's settings.
     pub changed: bool,
@@ -58,7 +58,8 @@ pub struct Transferred {
 pub struct Modes {
     /// The rows, sorted by prefix. The longest prefix that matches a key decides its mode.
     pub modes: Arc<[ModeRow]>,
-    /// For `mode_set`: whether the table was changed. Always false in a dry run.
+    /// Whether a `mode_set` request has changed a prefix's replication mode. Always false in a dry
+    /// run, and omitted for other requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<bool>,
 }
@@ -69,7 +70,8 @@ pub struct Explain {
     pub ok: bool,
     /// A human-readable summary of the result.
     pub verdict: String,
-    /// The findings behind the verdict, in the order in which to check them.
+    /// The individual findings, such as the state of the leader or the disk, in the order in which
+    /// an operator should check them.
     pub facts: Vec<Fact>,
     /// What to do next; `None` if nothing is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -33,7 +33,7 @@ pub(crate) trait JsonField: Sized {
     }
 }
 
-/// A struct whose fields are read from and written to a JSON object directly, without nesting.
+/// A struct whose fields appear directly in the enclosing JSON object, as with `#[serde(flatten)]`.
 pub(crate) trait FieldGroup: Sized {
     /// Removes the struct's fields from the object and parses them.
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure>;
@@ -128,8 +128,8 @@ pub(crate) struct JsonFieldReader<'a> {
     unread: Vec<(Cow<'a, str>, JsonValue<'a>)>,
     /// The path of a nested object, such as `then[0].`, for error messages. Empty at the top level.
     path: String,
-    /// Whether the request exceeded the limit on the number of JSON values, so that the parser
-    /// skipped the excess values.
+    /// Whether the request had more than `VALUES_MAX` JSON values. The parser skips those beyond
+    /// the limit, so the parsed object is incomplete.
     pub(super) is_truncated: bool,
 }
 
@@ -167,9 +167,9 @@ impl<'a> JsonFieldReader<'a> {
         T::deserialize(json).map(Some).map_err(|error| self.invalid(name, &error.to_string()))
     }
 
-    /// Removes the field named `name` plus `suffix`, and parses it with serde, without a limit on
-    /// its length. `T` must not quote a text that it refuses, or the error message could become
-    /// very long.
+    /// Removes the JSON field named `name` plus `suffix`, and parses it with serde. The field may
+    /// have any length. So use only a `T` whose parse errors don't include the input, or an error
+    /// message could become huge.
     pub(crate) fn read_long<T: Deserialize<'a>>(
         &mut self,
         name: &str,
@@ -202,8 +202,9 @@ impl<'a> JsonFieldReader<'a> {
         }
     }
 
-    /// Removes and decodes a key, prefix or bound in the form `{"b64":"..."}`. If the field is not
-    /// an object, returns `None` and leaves the field in place.
+    /// Removes the JSON field `name` and returns its decoded bytes, if it has the form
+    /// `{"b64":"..."}` that binary keys use. If the field is not an object, returns `None` and
+    /// leaves it in place.
     pub(crate) fn read_encoded(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
         let found = self.unread.iter().find(
             |field| matches!(field, (field_name, JsonValue::Object(_)) if field_name == name),
@@ -248,7 +249,8 @@ impl<'a> JsonFieldReader<'a> {
         1 + self.unread.iter().map(|(_, json)| json.nesting()).max().unwrap_or(0)
     }
 
-    /// Returns the name of a field that has not been read. After parsing, such a field is unknown.
+    /// Returns the name of the first JSON field that has not been read. If one is left after a
+    /// request is parsed, the client has sent an unknown field.
     pub(crate) fn first_unread(&self) -> Option<&str> {
         self.unread.first().map(|(name, _)| &**name)
     }
@@ -334,8 +336,9 @@ impl JsonObjectWriter {
         self.0.push(b'"');
     }
 
-    /// Writes a text value as serde would, but faster: text that needs no escapes is copied
-    /// directly.
+    /// Writes `value` as the string field `name`. This is faster than serde, because text that
+    /// needs no escapes is copied directly. If the value is sent as raw bytes after the JSON, the
+    /// field holds the index of that attachment instead.
     #[inline(always)]
     pub(crate) fn text_value(&mut self, name: &str, value: &TextBytes) {
         match value.attach() {

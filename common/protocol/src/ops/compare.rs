@@ -22,8 +22,8 @@ request_struct! {
         if_revision: Option<u64> = None,
         /// Writes only if the key currently has this value.
         if_value: Option<Value> = None,
-        /// A fencing token, from acquiring a lock. The write fails if the lock has had a later
-        /// holder.
+        /// The fencing token that the client got with a lock. The write fails if somebody has
+        /// acquired that lock since.
         fence: Option<u64> = None,
     }
 }
@@ -32,9 +32,10 @@ request_struct! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     pub key: Key,
-    /// How the key's property must relate to the value in `target`.
+    /// The comparison operator, such as `=` or `<`, with the key's property on its left.
     pub relation: Relation,
-    /// The property to compare, with the value to compare it with.
+    /// Which property of the key to compare, such as its value or version, and what to compare it
+    /// with.
     pub target: Target,
 }
 
@@ -100,7 +101,8 @@ impl Conditions {
         *self == Self::default()
     }
 
-    /// Whether `fence` is the only condition, so that the key's own state does not matter.
+    /// Returns whether the write has no condition on the key itself. It may still have a fencing
+    /// token (`fence`).
     pub fn is_fence(&self) -> bool {
         *self == Self { fence: self.fence, ..Self::default() }
     }

@@ -15,26 +15,29 @@ pub(super) struct WatchDeliveredKeys {
     /// For each key, a hash of the value that the watch delivered last. It shows whether the key
     /// has changed when the node sends all keys again after a reconnection.
     keys: BTreeMap<Key, u64>,
-    /// When a watch starts or resumes, the node first sends all current keys of the modes that keep
-    /// no history. These are the modes whose keys have not all arrived yet.
+    /// The replication modes whose initial list of keys is still incomplete. Causal and broadcast
+    /// mode keep no history, so the node sends all their current keys whenever a watch starts or
+    /// resumes.
     awaited: Vec<Mode>,
-    /// The keys that the node has sent since the watch resumed. A previously delivered key that is
-    /// still missing after the node has sent all current keys must have been deleted.
+    /// The keys received so far in the full list that the node sends when a watch resumes. If a key
+    /// that the watch knew before is not in the complete list, it was deleted in the meantime.
     received: BTreeSet<Key>,
 }
 
 impl WatchDeliveredKeys {
-    /// Prepares for a watch to start or resume. `awaited` lists the replication modes that keep no
-    /// history, for which the node begins by sending all current keys.
+    /// Prepares for the full list of current keys that the node sends when a watch starts or
+    /// resumes. It sends one list for each mode in `awaited`: the replication modes that keep no
+    /// history to resume from.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         self.awaited = awaited;
         self.received = BTreeSet::new();
     }
 
-    /// Reduces the full list of keys, which a node sends when a watch resumes in a mode without
-    /// history, to the actual changes. It removes the events whose value the watch has already
-    /// delivered. At the end of the list, it adds a delete event for each previously delivered key
-    /// that is missing.
+    /// Edits `events` so that the application sees only real changes after a reconnection.
+    ///
+    /// Causal and broadcast mode keep no history, so the node resends all current keys. This drops
+    /// the events for keys whose value is unchanged. After the last batch, it adds a delete event
+    /// for each known key that the node did not resend.
     pub(super) fn keep_new_events(
         &mut self,
         events: &mut Vec<WatchEvent>,

@@ -29,8 +29,8 @@ pub struct Changes {
 
 /// The progress of one watch, which decides where the watch resumes after a reconnection.
 ///
-/// Invariant: all changes before the revision `resume` have been delivered, and no change after
-/// that revision has.
+/// Invariant: revisions below `resume` are completely delivered to the application, and higher ones
+/// not at all. Revision `resume` itself may be partly delivered.
 #[derive(Debug, Default)]
 pub(super) struct WatchPosition {
     /// The revision from which the watch resumes after a reconnection; `None` until a node has
@@ -38,12 +38,13 @@ pub(super) struct WatchPosition {
     resume: Option<u64>,
     partial: PartlyReceivedRevision,
     delivered: WatchDeliveredKeys,
-    /// Set if the watch starts in the middle of a revision. Holds that revision, and the last key
-    /// in it that the application has already handled. The changes up to that key are not
-    /// delivered.
+    /// Where the application left off, if it restarts the watch partway through a revision: that
+    /// revision, and the last key that it handled. The revision's changes up to and including that
+    /// key are skipped.
     handled_up_to: Option<(u64, Key)>,
-    /// Set if the watch's revision numbers come from causal or broadcast mode; `None` if they are
-    /// Raft revisions. A watch can resume only from a Raft revision.
+    /// The replication mode of the watched keys if it is causal or broadcast; `None` for raft mode.
+    /// In those two modes, revision numbers are not Raft revisions, so the watch can't resume from
+    /// them.
     counting_mode: Option<Mode>,
     cluster: Option<ClusterId>,
     /// The highest Raft revision that any node has reported to this watch. It is used to detect a
@@ -78,8 +79,8 @@ impl WatchPosition {
         Ok(())
     }
 
-    /// Records that the watch's node has reached the Raft revision `revision`. If the node is
-    /// behind what the watch has already seen, returns the highest revision seen.
+    /// Records the Raft revision that the connected node reports. If the watch has already seen a
+    /// higher revision, the node is lagging, and that higher revision is returned.
     pub(super) fn on_node_revision(&mut self, revision: u64) -> Option<u64> {
         if self.counting_mode.is_some() {
             return None;
@@ -139,8 +140,9 @@ impl WatchPosition {
         self.advance(floor);
     }
 
-    /// Handles the node's message that it has ended the watch. Returns `true` if the reason is that
-    /// the watched keys have switched to raft mode. The caller must then restart the watch.
+    /// Handles the node's message that it has ended the watch, which may continue at the revision
+    /// `resume`. Returns `true` if the watch ended because its keys switched to raft mode. The
+    /// caller must then restart it.
     pub(super) fn on_end(&mut self, resume: u64, why: Option<&Failure>) -> bool {
         self.advance(resume);
         let is_moved = why.is_some_and(|why| why.code == ErrorCode::ModeMismatch);
@@ -160,12 +162,11 @@ impl WatchPosition {
 /// be delivered together.
 #[derive(Debug, Default)]
 struct PartlyReceivedRevision {
-    /// The buffered watch events, which the application has not received yet. The field `bytes` is
-    /// the size of the protocol lines that carried them.
+    /// The watch events that are held back until the rest of their revision arrives.
     events: Vec<WatchEvent>,
     bytes: usize,
-    /// How many changes of the incomplete revision the application has already received. A revision
-    /// that overflows the buffer is delivered in parts.
+    /// How many changes of the current revision the application has already received. It is nonzero
+    /// if the revision was too large to buffer, and so is delivered in parts.
     delivered: usize,
     /// How many incoming changes to drop as duplicates. After a reconnection, the node resends the
     /// incomplete revision from its start, including the changes that were already delivered.

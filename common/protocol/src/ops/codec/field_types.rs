@@ -141,8 +141,8 @@ pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure 
     Failure { code, ..failure }
 }
 
-/// In JSON, a text value is in the field `name`, and any other value in `name` with the suffix
-/// `_b64`.
+/// In JSON, a value is either a plain string or base64. The base64 form has the suffix `_b64` on
+/// its field name, as in `value_b64`.
 impl JsonField for Value {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let text = from.read_long::<TextBytes>(name, "")?;

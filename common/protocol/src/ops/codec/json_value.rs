@@ -16,9 +16,9 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use crate::ops::codec::JsonFieldReader;
 use crate::sizes::TRANSACTION_STEPS_MAX;
 
-/// The maximum number of JSON values in a line: six for each step of the longest transaction, plus
-/// some for everything else. The number is limited because a parsed value needs many times as much
-/// memory as its text.
+/// The maximum number of JSON values (strings, numbers, objects and so on) in one request. It
+/// bounds memory, because a parsed value is many times larger than its text. It allows six values
+/// for each step of the largest transaction, plus a reserve.
 const VALUES_MAX: usize = 6 * TRANSACTION_STEPS_MAX + 8_192;
 
 #[derive(Debug)]
@@ -72,8 +72,8 @@ impl<'de> Deserialize<'de> for JsonFieldReader<'de> {
     }
 }
 
-/// Parses a JSON value while counting down the values that the line may still have. Once the count
-/// reaches 0, further values are skipped.
+/// A serde seed that limits how many JSON values are parsed from one request. The cell holds how
+/// many are still allowed. Once it reaches 0, further values are skipped.
 #[derive(Clone, Copy)]
 struct BoundedJsonSeed<'r>(&'r Cell<usize>);
 
@@ -142,8 +142,8 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
         struct JsonFieldName<'a>(#[serde(borrow)] Cow<'a, str>);
-        // Preallocate only for the outermost JSON object, which is the first value counted. A
-        // request may contain very many nested objects.
+        // Preallocate only for the top-level object, because a request may have very many nested
+        // ones. It is the first value parsed, so the budget of values has dropped by exactly one.
         let mut unread = Vec::with_capacity(if self.0.get() == VALUES_MAX - 1 { 8 } else { 0 });
         while let Some(JsonFieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
