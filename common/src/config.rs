@@ -26,7 +26,7 @@ pub struct Config {
     /// The default replication mode (raft, causal or broadcast) of a cluster that this node
     /// creates.
     pub mode: Mode,
-    /// How many members vote, and when an absent voter is replaced.
+    /// How many members are Raft voters, and how long a voter may be absent before it is replaced.
     pub seating: Seating,
     /// The number of applied entries between two snapshots.
     pub snapshot_every: u64,
@@ -36,7 +36,8 @@ pub struct Config {
     /// How many bytes of memory may hold causal-mode writes that some members have not received
     /// yet. A member that falls further behind catches up by a transfer of the stored data instead.
     pub causal_log_bytes: usize,
-    /// Raft mode's limits for history, quota and log.
+    /// The size and age limits for data that Raft replicates: the history of changes, the storage
+    /// quota, and the log.
     pub keeping: Keeping,
     /// The seed of the node's random numbers. It must differ at each start.
     pub seed: u64,
@@ -49,7 +50,8 @@ pub struct Config {
 pub struct Seating {
     /// The number of voters in a cluster that this node creates.
     pub seats: usize,
-    /// While this node leads, it replaces a voter that has been away for this long by an observer.
+    /// How long a voter may be absent before the leader gives its vote to a non-voting member. The
+    /// leader's setting applies.
     pub seat_after: Duration,
 }
 
@@ -59,8 +61,9 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// The settings for zones, for members that leave, and for memory. They are not in [`Config`],
-/// because a new field would break the programs that construct it.
+/// Further settings of a node: its zone, the timeouts for absent members, and its memory limit.
+/// They are separate from [`Config`], because adding a field to that public struct would break code
+/// that constructs it.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
 pub struct Policy {
@@ -68,8 +71,8 @@ pub struct Policy {
     /// How long this node, as the leader, waits before it replaces a voter that has stopped cleanly
     /// or keeps disconnecting.
     pub seat_after_stop: Option<Duration>,
-    /// The memory that the process may use, in bytes. After subtracting the size of the stored
-    /// data, half of the rest may hold Raft log entries for members that are catching up.
+    /// The memory that the process may use, in bytes. It limits the Raft log entries that are kept
+    /// in memory for lagging members, to half of what the stored data leaves free.
     pub memory_bytes: u64,
 }
 
@@ -81,8 +84,8 @@ pub struct Profile {
     /// While the member is not a voter, it is removed after it has been down for this long.
     /// `u64::MAX` means never.
     pub forget_after_ms: Option<u64>,
-    /// The member's settings that affect whether it votes. They are encoded separately from the
-    /// other fields, because they are recorded only from cluster version 4 on.
+    /// The member's settings that affect whether it votes. Serde skips them here: they exist only
+    /// from cluster version 4 on, and are encoded separately.
     #[serde(skip)]
     pub voting: VotingSettings,
 }
@@ -93,7 +96,8 @@ pub struct Profile {
 pub struct VotingSettings {
     /// Whether the member has declared itself an observer, which should not vote.
     pub is_observer: bool,
-    /// The member's `--seat-after`, if set. It is recorded only to compare the members' settings.
+    /// The member's `--seat-after`, if set: how long a voter may be absent before it is replaced.
+    /// It is recorded only to warn the operator if members have different values.
     pub seat_after_ms: Option<u64>,
 }
 
@@ -116,9 +120,9 @@ pub struct Keeping {
 }
 
 impl Keeping {
-    /// A special value for `age`, the time for which history is kept. It means one hour before
-    /// cluster version 3, and 30 days from that version on. The extra nanosecond distinguishes it
-    /// from an explicitly configured hour.
+    /// A sentinel for `age` that selects the default retention of history: one hour before cluster
+    /// version 3, and 30 days from then on. The extra nanosecond distinguishes it from an
+    /// explicitly configured hour.
     #[doc(hidden)]
     pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
 
@@ -128,8 +132,8 @@ impl Keeping {
         if is_longer { Duration::from_secs(30 * 24 * 3_600) } else { self.age }
     }
 
-    /// Lowers the limits to suit a disk of `disk_bytes`, which has to hold the log and two
-    /// snapshots.
+    /// Caps the history size, the quota and the Raft log size at fractions of `disk_bytes`, so that
+    /// the log and two snapshots fit on the disk.
     #[must_use]
     pub fn on(self, disk_bytes: u64) -> Self {
         Self {

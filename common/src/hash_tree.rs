@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::key::Key;
 use crate::kv::bytes_shared;
 
-/// The number of branches in a tree, and of leaves in a branch, so that a position fits into a
-/// byte.
+/// The fan-out of the two-level Merkle tree: it has this many branches, each with this many leaves.
+/// With 256, an index on either level fits in a byte.
 const FANOUT: usize = 256;
 
 /// The size of a [`BucketSet`], in bytes: one bit for each bucket.
@@ -57,21 +57,24 @@ impl Bucket {
     }
 }
 
-/// A Merkle tree over a store's entries, with one leaf per bucket. A clone copies at most 256
-/// branch headers, and shares the leaves.
+/// A Merkle tree with which two nodes find the keys in which they differ. Keys are hashed into
+/// 65,536 buckets, and each bucket is a leaf. Cloning is cheap: the leaves are shared, and at most
+/// 256 branch headers are copied.
 ///
-/// Invariant: each stored branch has a non-zero leaf, and `branches` does not end with `None`. So
-/// trees over equal entries are `==`.
+/// Invariant: a branch whose leaves are all zero is not stored, and `branches` has no trailing
+/// `None`. This canonical form makes trees over equal entries `==`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HashTree {
     /// The branches by position; `None` for a branch whose leaves are all zero.
     branches: Vec<Option<HashTreeBranch>>,
 }
 
-/// The 256 leaves of one branch of the hash tree.
+/// One branch of the Merkle tree, with the hashes of its 256 leaves.
 ///
-/// Invariants: `hash` is the sum of the leaves' hashes, each hashed with its position. `filled` is
-/// the number of non-zero leaves.
+/// Invariants:
+///
+/// - `hash` is the wrapping sum of `hash_at(position, leaf)` over all leaves.
+/// - `filled` is the number of non-zero leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HashTreeBranch {
     leaves: Arc<[u64; FANOUT]>,

@@ -13,7 +13,7 @@ pub struct Operation {
     pub client: usize,
     pub key: String,
     pub action: Action,
-    /// When the client sent the request: the true time, or shortly before it.
+    /// When the client sent the request. The time may be recorded slightly early, but never late.
     pub invoked: Duration,
     pub outcome: Outcome,
 }

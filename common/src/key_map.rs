@@ -20,7 +20,8 @@ use crate::key::Key;
 /// first write after the map is cloned copies up to this many entries on each level.
 const ROWS_MAX: usize = 32;
 
-/// A node's capacity grows and shrinks in steps of this many rows.
+/// The `Vec` of entries in a B+tree node grows and shrinks its capacity in steps of this many
+/// entries.
 const ROWS_STEP: usize = 4;
 
 /// A search for a key within a B+tree node first skips ahead this many entries at a time, and then
@@ -35,15 +36,18 @@ pub(crate) struct KeyMap<V> {
 
 #[derive(Debug, Clone)]
 struct KeyMapNode<V> {
-    /// The summary of all values in this node's subtree.
+    /// The count, total size and newest revisions of all values in this B+tree node's subtree.
     summary: KeyMapSubtreeSummary,
     rows: KeyMapNodeRows<V>,
 }
 
-/// The rows of a node: values in a leaf, children in a branch.
+/// The entries (rows) of a B+tree node: values in a leaf, children in a branch.
 ///
-/// Invariants: only a leaf at the root may be empty. A child holds the keys from its row's key up
-/// to the next row's key; the first child also holds all smaller keys.
+/// Invariants:
+///
+/// - No node is empty, except a root that is a leaf.
+/// - Child `i` holds the keys from `rows[i].0` up to `rows[i + 1].0`. The first child also holds
+///   all smaller keys.
 #[derive(Debug, Clone)]
 enum KeyMapNodeRows<V> {
     Leaf(Vec<(Key, V)>),
@@ -81,7 +85,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         before
     }
 
-    /// Returns the rows with `prefix` from `start` on, in order.
+    /// Iterates in key order over the entries whose key begins with `prefix` and is at least
+    /// `start`.
     pub(crate) fn range<'a>(
         &'a self,
         prefix: &'a str,
@@ -216,8 +221,8 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
         before
     }
 
-    /// If the node is full, moves its second half to a new node, and returns that as a row for the
-    /// parent.
+    /// Splits this B+tree node in half if it is full. Returns the new right half with its first
+    /// key, for the parent to insert.
     fn split(&mut self) -> Option<(Key, Arc<Self>)> {
         fn half<T: Clone, R>(
             rows: &mut Vec<(Key, T)>,
@@ -239,9 +244,9 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
     }
 }
 
-/// Returns the position of `key` in `rows`, or `Err` with its insertion point. The search is
-/// linear: a binary search needs about as many comparisons, but waits for each cache miss before
-/// the next.
+/// Searches the sorted `rows` for `key`, with the same result as `binary_search`. It scans forward
+/// instead, which is faster in a small B+tree node: a binary search needs about as many
+/// comparisons, and its cache misses can't overlap.
 fn find<T>(rows: &[(Key, T)], key: &[u8]) -> Result<usize, usize> {
     let order = |(row_key, _): &(Key, T)| compare(row_key.as_bytes(), key);
     let mut first = 0;

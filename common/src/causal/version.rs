@@ -32,8 +32,8 @@ pub struct Version {
     pub created: u64,
     /// The number of writes to the key since its creation, as far as the writer knew.
     pub writes: u64,
-    /// The value's bytes. They take less memory than a [`Value`], which matters for millions of
-    /// keys.
+    /// The value's bytes. An `Arc<[u8]>` has less overhead than a [`Value`], which matters for
+    /// millions of keys.
     #[serde(with = "bytes_shared")]
     pub value: Arc<[u8]>,
 }

@@ -11,16 +11,15 @@ use crate::kv::outcome::Outcome;
 use crate::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The highest value to which a peer can raise this node's Lamport clock. The cap leaves the values
-/// up to [`LAMPORT_MAX`] for this node's own writes, which will never use them all.
+/// The highest value to which a peer can raise this node's Lamport clock. The cap keeps a faulty
+/// peer from exhausting the clock: this node's own writes can still count up to [`LAMPORT_MAX`].
 pub const LAMPORT_PEER_MAX: u64 = 1 << 52;
 
 /// The largest valid Lamport clock: the largest integer that all JSON readers represent exactly.
 pub const LAMPORT_MAX: u64 = (1 << 53) - 1;
 
-/// The most concurrent values of a key that one write replaces. One node lets clients add only
-/// about a thousand values to a key. This limit is higher, because many nodes may each accept that
-/// many concurrently.
+/// The most concurrent values of a key that one write replaces. Each node lets clients add only
+/// about a thousand values to a key. But several nodes can do so at once, so this limit is higher.
 pub const REPLACES_MAX: usize = 16_384;
 
 /// The most bytes that a write takes in a message or a WAL record.
@@ -38,9 +37,9 @@ const _: () = assert!(WRITE_BYTES_MAX + DOT_BYTES < FRAME_BYTES_MAX);
 pub struct Write {
     /// The write's id: its writer, and the writer's counter.
     pub dot: Dot,
-    /// The writes that a node must apply before this one. For each other node, this is the latest
-    /// write that the writer has applied. A node is omitted if the writer has applied nothing from
-    /// it since the writer's previous write.
+    /// The writes that a node must apply before this one: the latest write that the writer had
+    /// applied from each other node. Only entries that changed since the writer's previous write
+    /// are listed.
     pub past: Vec<Dot>,
     /// The write's Lamport clock, which is above that of every write that the writer had seen
     /// (Lamport 1978).
@@ -107,9 +106,10 @@ impl Write {
         Self::weight_of(&self.key, value + actor, self.past.len() + self.replaces.len())
     }
 
-    /// Computes a write's size in bytes ([`Self::weight`]) from its parts. `value_bytes` is the
-    /// size of the value plus the identity of the user who wrote it. `dots` is the number of other
-    /// writes that the write depends on or replaces.
+    /// Computes a write's size in bytes ([`Self::weight`]) from its parts.
+    ///
+    /// - `value_bytes`: the size of the value, plus the size of the writing user's identity.
+    /// - `dots`: the number of other writes that this write depends on or replaces.
     pub(super) fn weight_of(key: &Key, value_bytes: usize, dots: usize) -> usize {
         size_of::<Self>() + key.as_str().len() + value_bytes + dots * DOT_BYTES
     }

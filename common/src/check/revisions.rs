@@ -126,8 +126,9 @@ impl<'a> HistoryByRevision<'a> {
         Ok(())
     }
 
-    /// Checks, in the order of revisions, that each delete that removed something follows a put.
-    /// Keys that have a put of unknown revision are exempt, since that put may have created them.
+    /// Checks that each delete that reported removing a key directly follows a put of that key, in
+    /// revision order. A key is skipped if one of its puts has an unknown revision, since that put
+    /// could be the missing one.
     fn check_deletes(&self) -> Result<(), String> {
         let undated = self.puts.values().filter(|put| put.revision.is_none());
         let undated: BTreeSet<&str> = undated.map(|put| put.operation.key.as_str()).collect();

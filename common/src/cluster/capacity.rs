@@ -7,16 +7,17 @@ use crate::sizes::ANSWER_BYTES_MAX;
 /// The maximum number of members in a cluster. Each member has a connection to every other member.
 pub const MEMBERS_MAX: usize = 256;
 
-// The answer to a client's `members` request must fit within `ANSWER_BYTES_MAX`. It lists each
-// member's details and client URLs, and JSON escaping may double the size of a URL.
+// The reply to a `members` request must fit in `ANSWER_BYTES_MAX`, even for the largest cluster.
+// Each member takes its client URLs, doubled for JSON escaping, plus 3 KiB for its other fields.
 const _: () =
     assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
 
-/// The member limit at cluster version 1 with a Raft log. Daemons of release 0.2.0 accept no more.
+/// The member limit of a cluster that has a Raft log and is still at cluster version 1. Such a
+/// cluster may have daemons of release 0.2.0, which refuse more members than this.
 const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
 
-/// The member limit at cluster version 1 without a Raft log. Daemons of release 0.2.0 ignore
-/// further members.
+/// The member limit of a cluster that has no Raft log and is still at cluster version 1. Such a
+/// cluster may have daemons of release 0.2.0, which ignore members beyond this number.
 const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
 
 /// Checks that a cluster at `version` with `members` members can admit one more. A refusal is not

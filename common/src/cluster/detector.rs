@@ -47,8 +47,9 @@ use crate::time::{Time, micros};
 /// experiments in the phi-accrual paper (Hayashibara et al. 2004) use the same value.
 const SUSPECT_LEVEL: f64 = 8.0;
 
-/// [`SUSPECT_LEVEL`] expressed in standard deviations of the gaps between heartbeats. A peer is
-/// suspected once its silence exceeds the tolerated silence by this many deviations.
+/// The suspicion threshold ([`SUSPECT_LEVEL`]) converted to standard deviations of the gaps between
+/// heartbeats. A peer is suspected after a silence of: the mean gap, plus a fixed allowance for
+/// pauses, plus this many deviations.
 const SUSPECT_DEVIATIONS: f64 = 5.226_103;
 
 /// A heartbeat counts as on time if it arrives while the suspicion level is below this value.
@@ -64,18 +65,18 @@ const LEVEL_MAX: f64 = 99.9;
 /// How many recent gaps between heartbeats are kept: ten seconds' worth at ten heartbeats a second.
 const GAPS_MAX: usize = 100;
 
-/// The longest gap between heartbeats that the failure detector records, in heartbeat intervals.
-/// Longer gaps make the detector more tolerant, so the cap bounds how long a dead peer can go
-/// unnoticed.
+/// The cap on a recorded gap between two heartbeats, in heartbeat intervals. The failure detector
+/// adapts its timeout to the recorded gaps. Without a cap, that timeout could grow without bound,
+/// and a dead peer would go unnoticed.
 const GAP_INTERVALS_MAX: u32 = 30;
 
 /// The pause that is always tolerated, in heartbeat intervals. It allows for garbage collection, a
 /// slow disk, or a TCP retransmission.
 const PAUSE_INTERVALS: u32 = 3;
 
-/// The most time between two runs of the failure detector that counts as a peer's silence, in
-/// heartbeat intervals. The detector runs once per interval, so a longer gap means that this node
-/// itself was paused.
+/// Keeps a node that was itself paused from suspecting its peers. The failure detector normally
+/// runs once per heartbeat interval. If it runs late, at most this many intervals since its last
+/// run count as a peer's silence.
 const CHECK_GAP_INTERVALS_MAX: u32 = 2;
 
 /// The shortest heartbeat interval that the detector works with.
@@ -99,9 +100,9 @@ pub enum Transition {
 pub struct Detector {
     interval: Duration,
     gaps: HeartbeatGaps,
-    /// The time from which the peer's silence is measured. It is the time of the last heartbeat,
-    /// moved forward to exclude any pause of this node. With probing, [`Self::set_silence`] sets
-    /// it.
+    /// When the peer's current silence began. This is normally the time of its last heartbeat,
+    /// moved forward by any time in which this node was paused. For a peer that is probed instead
+    /// of sending heartbeats, [`Self::set_silence`] sets it.
     heard_at: Time,
     checked_at: Time,
     /// When the peer became suspected; `None` if it is not suspected.
@@ -169,9 +170,11 @@ impl Detector {
         self.checked_at = now;
     }
 
-    /// Checks whether the peer has been silent for too long, and returns [`Transition::Suspect`] if
-    /// it has just become suspected. Call this once per heartbeat interval: at most two intervals
-    /// of the time between calls count as silence.
+    /// Checks whether the peer has been silent for too long. Returns [`Transition::Suspect`] if it
+    /// has just become suspected.
+    ///
+    /// Call this once per heartbeat interval. If calls are more than two intervals apart, the
+    /// excess counts as a pause of this node, not as the peer's silence.
     pub fn look(&mut self, now: Time) -> Option<Transition> {
         let skipped = now.since(self.heard_at).saturating_sub(self.silence(now));
         self.heard_at = self.heard_at + skipped;

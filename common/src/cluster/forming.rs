@@ -66,16 +66,16 @@ pub struct ClusterFormation {
     /// Whether this node runs with `--observer`. An observer can't create a cluster, because a
     /// cluster's first member has to vote.
     pub is_observer: bool,
-    /// A description of data that a node with another name has stored on this machine, if any. This
-    /// node may just have been renamed, so such data keeps it from creating a cluster, except with
-    /// `init --force`.
+    /// Describes another node's data that was found on this machine, if any. That data may be this
+    /// node's own, from before it was renamed. So the node then refuses to create a new cluster,
+    /// unless the operator runs `init --force`.
     pub other_data: Option<String>,
     standing: ClusterFormationPhase,
     /// Whether the last discovery round found another node that is also trying to create the
     /// cluster.
     has_rival: bool,
-    /// The nodes that have contacted this node during discovery, and that are trying to create the
-    /// cluster or are in `--initial-members`. At most [`MEMBERS_MAX`] are kept.
+    /// The nodes that have contacted this node while looking for a cluster. Only those are kept
+    /// that try to create the cluster or are in `--initial-members`, and at most [`MEMBERS_MAX`].
     contacts: BTreeMap<NodeId, BootstrapContact>,
 }
 
@@ -135,7 +135,8 @@ pub struct BootstrapContact {
     was_candidate: bool,
 }
 
-/// Whether the operator has run `init`, or `init --force`, on a node that has no cluster.
+/// Which command the operator has run to create a cluster on this node: none (`Unattended`),
+/// `distdbctl init`, or `distdbctl init --force`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BootstrapIntent {
     Unattended,
@@ -146,12 +147,12 @@ pub enum BootstrapIntent {
 /// What a node must do after a discovery round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// This node creates the cluster, and begins no further round.
+    /// This node creates a new cluster, and stops looking for an existing one.
     Create,
     /// This node requests to join the cluster, at one of these addresses.
     Join(ClusterId, Vec<String>),
-    /// This node or another is trying to create the cluster, so the next discovery round should
-    /// begin soon.
+    /// Query the other nodes again soon, because this node or another is about to create the
+    /// cluster.
     Repeat,
     Wait(BootstrapWaitReason),
 }
@@ -164,8 +165,8 @@ pub enum Step {
     Create(ClusterId),
     /// Report this reason why the node has no cluster yet.
     Wait(String),
-    /// Make the secret with this hash the cluster secret, if the cluster has none. The sender
-    /// repeats this step until the cluster has a secret.
+    /// Proposes the cluster secret, with which new nodes join. The field is the secret's hash. This
+    /// has no effect if the cluster already has a secret, and is repeated until it has one.
     Offer(Verifier),
 }
 
@@ -176,23 +177,26 @@ impl ClusterFormation {
         Self { initial, ..Self::default() }
     }
 
-    /// Begins a discovery round for this node, whose hello is `own`. The caller must add the seeds
-    /// to the round.
+    /// Begins a discovery round, in which this node asks other nodes whether they have a cluster.
+    /// `own` is this node's handshake message. The caller must add the `--join` addresses to the
+    /// round.
     pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
-        // With `init --force`, announce the intent to create the cluster in the first discovery
-        // round. Otherwise the node would need a second round, and wait twice for the same
-        // unreachable addresses.
+        // A node normally needs two discovery rounds to create a cluster: one to look for an
+        // existing cluster, and one to announce itself as a candidate. `init --force` skips the
+        // first, so that it doesn't wait twice for the same unreachable addresses.
         if intent == BootstrapIntent::ForcedInit && !self.has_rival && !self.is_observer {
             self.standing = ClusterFormationPhase::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
     }
 
-    /// Answers the discovery request of `caller`, a node that is looking for its cluster. `secret`
-    /// is this cluster's entry for the secret that `caller` has proven, if there is one. Spec: Ask.
+    /// Answers `caller`, a node that is looking for its cluster. Returns this node's own status,
+    /// and further nodes that `caller` should contact. `secret` is this cluster's record of the
+    /// secret that `caller` authenticated with, if it has one. Spec: Ask.
     ///
-    /// A caller that is trying to create the cluster must be remembered. Returns `None` if that is
-    /// impossible, because the table of contacts is full or the caller's address is invalid.
+    /// While this node has no cluster, it must record each caller that tries to create one, so that
+    /// rival creators learn of each other. Returns `None` if it can't: its table is full, or the
+    /// caller's address is invalid.
     pub fn answer(
         &mut self,
         own: &Hello,
@@ -253,7 +257,8 @@ impl ClusterFormation {
         if was_candidate { Verdict::Create } else { Verdict::Repeat }
     }
 
-    /// Checks that this node may create a cluster, after a round that found no cluster.
+    /// Checks whether this node may create a new cluster, given that the nodes queried in `round`
+    /// have none. The error says why it must wait instead.
     fn check(&self, round: &Round) -> Result<(), BootstrapWaitReason> {
         if let Some((_, info)) =
             round.node_infos().find(|(_, info)| info.standing == ClusterFormationPhase::Joining)

@@ -9,14 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::Index;
 
-/// The minimum amount by which `distdbd recover` makes the Raft log index jump. The recovery
-/// normally derives the new revision from the wall clock. If that clock is wrong, the revision
-/// jumps by this amount, too.
+/// How far `distdbd recover` advances the Raft log index, at least. The key revision also jumps by
+/// this amount if the wall clock is wrong; normally the new revision is derived from that clock.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
-/// A number that distinguishes a Raft log from before `distdbd recover` from a log after it. It is
-/// the log's last index divided by the minimum jump that a recovery adds to the index, so each
-/// recovery raises it.
+/// A number that tells whether a Raft log has been through `distdbd recover`. Each recovery
+/// advances the log index by at least 2^31. The generation is the last index divided by 2^31, so
+/// each recovery raises it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);
@@ -28,13 +27,13 @@ impl Generation {
         (last > 0).then_some(Self(last / RECOVERY_GAP))
     }
 
-    /// Returns whether this node has gone through a `distdbd recover` that a peer has missed.
-    /// `unknown` is the generation of that peer, which must be a node that this node has never
-    /// heard of.
+    /// Returns whether a peer has missed a `distdbd recover` that this node has gone through.
+    /// `unknown` is the peer's generation. Use this only for a peer that this node has never heard
+    /// of.
     ///
-    /// Ordinary writes also raise the generation, once in 2^31 entries, but cause no false alarm.
-    /// If this node has merely missed the peer's join, then the peer has the longer log, and so its
-    /// generation is not lower.
+    /// A node's generation also rises with every 2^31 ordinary log entries, but that causes no
+    /// false alarm. Without a recovery, an unknown peer must have joined while this node was away.
+    /// Its log is then longer, so its generation is at least this node's.
     pub fn has_left_behind(self, unknown: Self) -> bool {
         self.0 > unknown.0
     }

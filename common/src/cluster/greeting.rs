@@ -35,8 +35,8 @@ impl From<&Keeping> for StorageLimits {
     }
 }
 
-/// A peer's [`Hello`] with the optional fields that later versions added. A node ignores the fields
-/// that it does not know.
+/// The handshake message of a peer connection: a [`Hello`], plus optional fields that later
+/// releases added. A receiver ignores fields that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Greeting {
@@ -46,16 +46,17 @@ pub struct Greeting {
     /// whether the sender has missed a recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
-    /// On a connection that requests a diagnostic report: whether the sender wants only the summary
-    /// of the receiver's log and members ([`Knowledge`](crate::cluster::survey::Knowledge)).
+    /// Whether the sender wants only a summary of the receiver's Raft log and members
+    /// ([`Knowledge`](crate::cluster::survey::Knowledge)), instead of a full diagnostic report.
+    /// Applies only to a connection that requests such a report.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
     /// Identifies the sender's process; `None` before version 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub process: Option<DaemonIncarnationId>,
-    /// Whether the sender connects only to report that it stays out of the cluster, because another
-    /// process runs with the same identity.
+    /// Whether the sender has found another process running with its node id, and therefore stays
+    /// out of the cluster. It then connects only to report that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub is_excluded: bool,
@@ -84,9 +85,11 @@ impl Greeting {
         }
     }
 
-    /// Whether the sender has missed a `distdbd recover` that this node has gone through. `ours` is
-    /// the [`Generation`] of this node's log. The answer is reliable only for a sender that this
-    /// node has never heard of.
+    /// Whether the sender of this greeting has missed a `distdbd recover` that this node has gone
+    /// through. `ours` is this node's [`Generation`], which each recovery raises.
+    ///
+    /// Use this only for a sender that this node has never heard of. A known member may have a
+    /// lower generation just because it lags behind.
     pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
         ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
     }

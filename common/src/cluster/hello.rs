@@ -40,8 +40,9 @@ pub struct Hello {
     /// Where the sender can be dialled.
     pub address: String,
     pub incarnation: Incarnation,
-    /// Counts the sender's starts and changes of address; see
-    /// [`crate::cluster::members::Member::epoch`].
+    /// The version of the sender's entry in the member list
+    /// ([`crate::cluster::members::Member::epoch`]). It rises at each start and each change of
+    /// address.
     pub epoch: u64,
     /// The replication mode (raft, causal or broadcast) with which the cluster was created.
     pub mode: Mode,
@@ -69,9 +70,9 @@ pub enum Purpose {
     Report,
     /// The dialled node sends its diagnostic report plus its recent activity, for `distdbctl top`.
     ///
-    /// This is separate from `Report` because the activity contains key names, and a requester of
-    /// release 0.2.0 would not remove them from a report. A node of that release refuses this
-    /// purpose.
+    /// The activity contains key names, so it is not sent for a plain `Report`: a requester of
+    /// release 0.2.0 would fail to redact them. A node of that release refuses `Activity`
+    /// connections.
     Activity,
 }
 
@@ -109,10 +110,11 @@ pub struct Received {
     pub index: u64,
 }
 
-/// Why a hello is not accepted. Nothing was changed.
+/// Why a peer's handshake is refused. The refusal changes no state.
 ///
-/// The texts are part of the wire protocol: a peer gets only the text, as [`Refused::reason`], and
-/// released versions compare it with their own. Never reword a variant that has no fields.
+/// Never reword the message of a variant that has no fields. A peer receives only that text, as
+/// [`Refused::reason`], and released versions recognise the error by comparing the text with their
+/// own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// The two nodes have no protocol version in common.
@@ -196,9 +198,8 @@ impl Hello {
         }
     }
 
-    /// Returns how long the sender of this hello may stay silent before its link is closed. That is
-    /// the given timeout `patience`, or three of the sender's heartbeat intervals if those take
-    /// longer.
+    /// Returns how long the sender of this hello may stay silent before its connection is closed:
+    /// the timeout `patience`, but at least three of the sender's heartbeat intervals.
     pub fn patience(&self, patience: Duration) -> Duration {
         patience.max(self.heartbeat.min(HEARTBEAT_MAX) * 3)
     }

@@ -31,7 +31,7 @@ use crate::modes::Mode;
 pub enum Reception {
     /// The node is a member now.
     Welcome(Box<Welcome>),
-    /// The cluster is still checking the node, which should retry soon.
+    /// The request to join is still being processed. The joining node should ask again soon.
     Wait,
     Refused(Refusal),
     /// The node was a member and has been removed, possibly before it learned that it had joined.
@@ -70,7 +70,8 @@ impl From<Denial> for Refusal {
     }
 }
 
-/// The first frame of a node that wants to join.
+/// A request to join the cluster. It is the first message that the joining node sends on its
+/// connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Application {
     pub hello: Hello,
@@ -83,8 +84,8 @@ pub struct Claim {
     pub cluster: ClusterId,
     pub invitation: InvitationId,
     pub index: u64,
-    /// The proof of the secret. It is valid only on this connection, and only for the joining
-    /// node's key.
+    /// Proves that the joining node knows its invitation token's secret. The proof is bound to this
+    /// connection and to the node's public key, so it can't be replayed.
     pub proof: [u8; 32],
 }
 

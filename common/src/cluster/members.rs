@@ -25,8 +25,8 @@ pub const MEMBER_BYTES_MAX: usize =
 /// The maximum encoded size of one removed member: its id and the number of its removal.
 pub const REMOVED_BYTES_MAX: usize = 2 * 10;
 
-/// The limit on two counters in a member list from a peer: the version (`epoch`) of a member's
-/// entry, and the sequence number of a member's removal.
+/// The upper bound for the counters in a member list received from a peer. It applies to each
+/// entry's version (`epoch`), and to each removal's sequence number.
 const EPOCH_MAX: u64 = 1 << 53;
 
 /// The record of one member, as nodes exchange it.
@@ -63,9 +63,10 @@ pub struct Members {
     removed: BTreeMap<NodeId, u64>,
     /// The invitations of a cluster without a Raft log. Unused in other clusters.
     pub invitations: Invitations,
-    /// The cluster version, in a cluster without a Raft log; `None` means 1. This field is not
-    /// encoded with the others, because the encoding of `Members` must not change. It is sent in
-    /// its own message, and saved separately.
+    /// The cluster version, used only if the cluster has no Raft log. `None` means 1.
+    ///
+    /// Serde skips this field, to keep the encoding of `Members` compatible with older releases.
+    /// The version is sent and saved separately.
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
@@ -74,8 +75,9 @@ pub struct Members {
     names: MembersCache<BTreeMap<NodeId, NodeName>>,
 }
 
-/// Caches a value derived from the member list, until the list changes. Every heartbeat needs the
-/// list's hash, and every message needs a lookup of its sender.
+/// Caches a value derived from the member list, until the list changes. It is used for the list's
+/// hash, which every heartbeat needs, and for the index by node id, which every incoming message
+/// needs.
 #[derive(Debug, Default)]
 struct MembersCache<T>(OnceLock<T>);
 

@@ -67,17 +67,18 @@ pub(crate) struct Membership {
     is_unsaved: bool,
     /// Whether a [`Record`] was handed to the disk and is not durable yet.
     is_syncing: bool,
-    /// The last time at which no outgoing message was waiting for the membership state to be saved.
-    /// It is used to detect a stalled disk.
+    /// When the membership state was last seen to be fully saved. Outgoing messages wait for that
+    /// save, so an old time here reveals a stalled disk.
     sent_at: Time,
     /// Whether the last [`MembersView`] that was handed out is out of date.
     is_view_stale: bool,
     links: MemberLinks,
-    /// The hello of a joining node that wants to take over the name of an absent member. This node
-    /// first dials the joining node to check its address. If that check fails, the `String` has the
-    /// reason for refusing it.
+    /// A pending request to join under the name of an absent member. The request is granted only
+    /// after this node has dialled the joining node back, to verify its address. The `String` is
+    /// set if that failed, and says why.
     newcomer: Option<(Hello, Option<String>)>,
-    /// When the next heartbeat is due; `None` before the start, and once probing has taken over.
+    /// When the next heartbeat must be sent. `None` before the node has started, and after
+    /// SWIM-style probes have replaced the regular heartbeats.
     beat_due: Option<Time>,
     /// When the peers' silence was last checked.
     silence_checked_at: Time,
@@ -87,8 +88,8 @@ pub(crate) struct Membership {
     actions: Vec<MembershipAction>,
 }
 
-/// An action that the owner of [`Membership`] must carry out. The owner may send messages only
-/// after the membership state ([`Record`]) is durable on disk.
+/// A side effect that [`Membership`] asks its caller to perform, since it does no I/O itself. The
+/// caller must hold back messages until the membership state ([`Record`]) is durable on disk.
 #[derive(Debug)]
 pub(crate) enum MembershipAction {
     Send(NodeId, MembershipGossip),
@@ -121,8 +122,7 @@ pub(crate) enum MembershipEvent {
     /// This node has learned of members that it did not know.
     Learned,
     Unlinked(NodeId),
-    /// A heartbeat interval or a round of probes has passed, so the replication mode should send
-    /// its heartbeats.
+    /// It is time for each replication mode to send its heartbeats.
     Beat,
 }
 
@@ -133,8 +133,9 @@ pub(crate) struct MembersView {
     /// Why this node has no cluster yet.
     pub(crate) wait_reason: Option<String>,
     pub(crate) is_removed: bool,
-    /// Whether SWIM-style probes have replaced the regular heartbeats between all members. A
-    /// replication mode's heartbeat is then sent only with a probe or with the answer to one.
+    /// Whether failure detection uses SWIM-style probes, instead of regular heartbeats between all
+    /// members. If so, the replication modes' heartbeats are only piggybacked on probes and their
+    /// answers.
     pub(crate) is_probed: bool,
     /// All members but this node, in the order of their names.
     pub(crate) others: Vec<(NodeId, NodeName)>,
@@ -268,20 +269,19 @@ impl Membership {
         self.is_syncing
     }
 
-    /// Called after the node has processed a batch of inputs. If the membership state is fully
-    /// saved, records `now` as the last time at which messages could be sent without waiting for
-    /// the disk.
+    /// Records `now` if the membership state is fully saved, so that a stalled disk can later be
+    /// detected by how long ago that was. Call this after each batch of inputs.
     pub(crate) fn on_flush(&mut self, now: Time) {
         if !self.is_unsaved() && !self.is_syncing {
             self.sent_at = now;
         }
     }
 
-    /// Returns the membership state to save, if it has changed. If `is_syncing` is true, the caller
-    /// must call [`Self::on_durable`] once that state is on disk.
+    /// Returns the membership state to save, or `None` if it is unchanged. Pass `is_syncing = true`
+    /// if the save completes later, and call [`Self::on_durable`] when it does.
     ///
-    /// The cluster id and the members must be saved atomically. Otherwise a crash between the two
-    /// writes would leave the node believing that it is the only member.
+    /// Save the record atomically. A crash that kept the cluster id but lost the member list would
+    /// leave the node believing that it is the only member.
     pub(crate) fn take_record(&mut self, is_syncing: bool) -> Option<Record> {
         let cluster = self.cluster.filter(|_| self.is_unsaved)?;
         self.is_unsaved = false;

@@ -28,8 +28,8 @@ use crate::ops::cluster::Report;
 use crate::ops::status::{MemberStatus, Members, PeerState, Status};
 use crate::term::{EntryId, Index, Term};
 
-/// The maximum number of addresses that one survey dials. It exceeds the member limit because
-/// members may disagree about each other's addresses.
+/// The most addresses that are dialled when asking all members for their state. It exceeds the
+/// member limit, because members may report different addresses for the same node.
 const ASKED_MAX: usize = 2 * MEMBERS_MAX;
 
 /// The name of the JSON field in a [`Report`] that holds a node's summary of its log and members
@@ -45,8 +45,8 @@ pub struct Knowledge {
     pub name: NodeName,
     /// The last entry of the node's log.
     pub last: EntryId,
-    /// Whether the Raft term in `last` is only an upper bound. That is so for a node of release
-    /// 0.2.0, which reports its current term but not the term of its last log entry.
+    /// Whether the term of the node's last log entry (`last`) is only an upper bound. A node of
+    /// release 0.2.0 does not report that term, so its current Raft term is used instead.
     #[serde(skip)]
     pub is_estimate: bool,
     pub leader: Option<NodeName>,
@@ -169,8 +169,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Starts a survey of the cluster. The first members to query are those in `own`, the querying
-    /// node's own view of the cluster.
+    /// Prepares to ask all members about their logs and member lists. `own` is this node's view of
+    /// the cluster, and supplies the first members to ask.
     pub fn new(own: &Knowledge) -> Self {
         let mut survey = Self {
             own: own.node,
@@ -232,9 +232,8 @@ impl Survey {
         self.strangers = strangers;
     }
 
-    /// Adds to the survey the nodes that have connected to this node, and appear to have missed a
-    /// `distdbd recover` that this node has gone through. They are kept apart from other unknown
-    /// nodes ([`Self::strangers`]).
+    /// Records the nodes that connected to this node, but appear to have missed its
+    /// `distdbd recover`. Other unknown nodes are listed separately, in [`Self::strangers`].
     pub fn set_left_behind(&mut self, left_behind: Vec<Member>) {
         self.left_behind = left_behind;
     }
@@ -257,8 +256,9 @@ impl Survey {
         self.listen_error.as_deref()
     }
 
-    /// Iterates over the unknown nodes that claim to be members, and that no member has named
-    /// either. Their claims are not authenticated.
+    /// Iterates over the nodes that connected to this node and claim to be members, but that this
+    /// node does not know. Omits those that have since answered the survey. The claims are not
+    /// authenticated.
     pub fn strangers(&self) -> impl Iterator<Item = &Member> {
         self.strangers.iter().filter(|stranger| !self.responses.contains_key(&stranger.id))
     }

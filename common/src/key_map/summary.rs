@@ -36,15 +36,16 @@ pub(crate) trait SummarizedMapValue: Clone {
 pub(crate) struct KeyBounds<'a> {
     pub(crate) start: Option<&'a [u8]>,
     pub(crate) end: Option<&'a [u8]>,
-    /// Whether binary keys are left out.
+    /// Whether the range omits binary keys: those that are not UTF-8, have control characters, or
+    /// are too long for a text key.
     pub(crate) is_text_only: bool,
 }
 
 impl KeyMapSubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
-    /// Returns the count, size and revisions of one map entry. The key's length is added to `bytes`
-    /// only for a binary key, because text keys are too short to matter.
+    /// Returns the summary (count, size and revisions) of one map entry. The size includes the key
+    /// only if it is a binary key, which can be long. Text keys are too short to matter.
     pub(super) fn of(key: &Key, value: &impl SummarizedMapValue) -> Self {
         let summary = value.summary();
         if !key.is_binary() {
@@ -92,7 +93,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         }
     }
 
-    /// The rows within the bounds, in either direction.
+    /// Iterates over the entries whose keys are within `bounds`, in ascending or `descending` key
+    /// order.
     pub(crate) fn walk<'a>(
         &'a self,
         bounds: KeyBounds<'a>,
@@ -161,9 +163,8 @@ impl KeyBounds<'_> {
         rows.get(start..end).unwrap_or_default()
     }
 
-    /// Returns the children of a B+tree branch that may have keys within this range. Each comes
-    /// with the range to apply inside it, in which `start` is set only for the first child, and
-    /// `end` only for the last.
+    /// Returns the children of a B+tree branch that overlap this key range, each with the bounds
+    /// that still apply to it. Only the first child needs `start`, and only the last needs `end`.
     fn children<V>(
         self,
         rows: &[(Key, Arc<KeyMapNode<V>>)],

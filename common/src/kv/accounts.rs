@@ -34,7 +34,8 @@ const ROW_BYTES: usize = 128;
 /// Invariants:
 ///
 /// - While authentication is enabled, the user `root` has the role `root`.
-/// - Every change alters `switch`, which holds the enabled flag and a change counter.
+/// - `switch` has the enabled flag and a change counter. Every change to the accounts alters one of
+///   the two.
 /// - `bytes` is the approximate size of all users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accounts {
@@ -49,8 +50,10 @@ pub struct Accounts {
 pub struct AuthSwitch {
     /// The number of changes so far. As in etcd, enabling authentication does not count as one.
     changes: u64,
-    /// `Some` while authentication is enabled. It holds the value of the counter `changes` from
-    /// when authentication was enabled, and the key that signs login tokens.
+    /// `None` while authentication is disabled. Otherwise the pair is:
+    ///
+    /// - the number of account changes (`changes`) at the time when it was enabled;
+    /// - the secret key that signs login tokens.
     enabled: Option<(u64, Binary)>,
 }
 
@@ -59,8 +62,8 @@ pub struct AuthSwitch {
 pub struct EtcdUserAccount {
     /// The bcrypt hash of the password; `None` if the user has no password.
     hash: Option<String>,
-    /// The auth revision at which the password was set. Tokens depend on it, so a new password
-    /// invalidates them.
+    /// The auth revision (etcd's counter of account changes) at which the password was set. Login
+    /// tokens contain a hash of it, so a new password invalidates them.
     since: u64,
     /// Whether the user was created with etcd's option `no_password`.
     is_passwordless: bool,
@@ -161,8 +164,9 @@ impl Accounts {
         }
     }
 
-    /// Returns how far, starting at `key`, a single role of `user` grants `access` without
-    /// interruption: the end of that key range. Returns `None` if no role grants `access` to `key`.
+    /// Returns the end of a contiguous key range, starting at `key`, in which `user` has `access`.
+    /// Each of the user's roles is considered alone, and the farthest end wins. Returns `None` if
+    /// no role grants `access` to `key`.
     pub(crate) fn reach(
         &self,
         user: &EtcdUserAccount,

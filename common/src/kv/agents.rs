@@ -38,12 +38,12 @@ use crate::term::Stamp;
 /// The limit on enrolled agents. A full table takes about 20 MB.
 const AGENTS_MAX: usize = 65_536;
 
-/// An upper bound on the bytes that one agent takes in a snapshot. It includes the agent's entry in
-/// the list of those who have used its invitation.
+/// The most bytes that one enrolled agent adds to a snapshot: its own record, plus its entry in its
+/// invitation's `used_by` list.
 const AGENT_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * 32 + 7 * 10;
 
-/// How often expired agents are cleaned up: when a new agent enrols while the number of agents is a
-/// multiple of this.
+/// Expired agents are cleaned up about once per this many enrolments: whenever an agent enrols
+/// while the table's size is a multiple of this number.
 const SWEEP_EVERY: usize = 256;
 
 const _: () = assert!(AGENTS_MAX.is_multiple_of(SWEEP_EVERY));
@@ -94,10 +94,12 @@ impl AgentEnrolment {
         (self.absence_ms / 8).clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
     }
 
-    /// The time until the agent's enrolment expires. An agent may be disconnected for `absence_ms`,
-    /// and two margins are added to that. One renewal interval covers an agent that left just
-    /// before a renewal. Three seconds cover the delay of members, which check for due renewals
-    /// only once a second.
+    /// Returns the time until the agent's enrolment expires. An enrolment lasts from its last
+    /// renewal for the sum of:
+    ///
+    /// - `absence_ms`, the time for which the agent may be disconnected;
+    /// - one renewal interval, since the agent may have disconnected just before a renewal;
+    /// - three seconds of slack, since members check for renewals only once a second.
     fn remaining_ms(&self, now: Stamp) -> u64 {
         let lasts = self.absence_ms + self.renewal_ms() + 3 * RENEWAL_MS_MIN;
         self.renewed.log_ms.saturating_add(lasts).saturating_sub(now.log_ms)
@@ -141,8 +143,9 @@ pub enum Row {
 #[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
-    /// Another agent has the requested name. The member proposes the request to Raft, and the
-    /// requesting agent retries until it has replaced the other agent.
+    /// Another agent has the requested name, so the requesting agent must retry later. If it may
+    /// replace that agent, the member proposes the replacement to Raft. `is_returning` is true if
+    /// the requesting agent had the name before.
     AwaitsName {
         is_returning: bool,
     },
@@ -165,12 +168,13 @@ impl PartialEq for KnownClusterVersion {
 
 impl Eq for KnownClusterVersion {}
 
-/// The replicated table of agents, by name, and the invitations with which agents enrol.
+/// The replicated table of enrolled agents, and the invitations with which agents enrol.
 ///
 /// Invariants:
 ///
-/// - `roles` has exactly the ids of `invitations`.
-/// - No pair of name and key is in both `enrolled` and `former` (the ended enrolments).
+/// - Each invitation has one entry in `roles`, and there are no others.
+/// - An agent (a name and a key) is never both in `enrolled` and in `former`, which holds ended
+///   enrolments.
 /// - `former` is empty before cluster version 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agents {
@@ -179,8 +183,8 @@ pub struct Agents {
     roles: BTreeMap<InvitationId, NodeName>,
     revocations: u64,
     /// Agents that have expired or were replaced, but may enrol again with their original key and
-    /// invitation. An expired agent stays in `enrolled` until another agent takes its name, or
-    /// expired agents are cleaned up.
+    /// invitation. Expired agents move here lazily: when another agent takes their name, or at the
+    /// next cleanup.
     former: OrdMap<(NodeName, PublicKey), AgentEnrolment>,
     awaited: OrdMap<NodeName, AwaitedAgent>,
     version: KnownClusterVersion,
@@ -206,15 +210,17 @@ impl Agents {
             .is_some_and(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
-    /// Whether a key has enrolled with any invitation that is still kept.
+    /// Whether an agent has ever enrolled with the public key `key`. Only the invitations that are
+    /// still stored are searched.
     pub fn has_known(&self, key: PublicKey) -> bool {
         self.invitations.iter().any(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
     /// Decides on an agent's request to enrol, without changing the agent table.
     ///
-    /// `enrolled` is the index of the Raft log entry that last enrolled the agent, if there is one.
-    /// `logged` is the time of the last applied log entry, and `now` may be later.
+    /// - `enrolled`: the Raft log index of the agent's latest enrolment, if known. An older
+    ///   enrolment in this table does not count.
+    /// - `logged`: the timestamp of the last applied log entry. `now` may be later.
     pub fn judge(
         &self,
         request: &AgentEnrolRequest,
@@ -226,9 +232,9 @@ impl Agents {
         if let Some(known) = known.filter(|known| Some(known.index) >= enrolled) {
             return AgentVerdict::Enrolled(known);
         }
-        // The agent's enrolment has expired by `now`, but was still valid at the last applied log
-        // entry (`logged`). Propose a renewal, whose own timestamp in the log decides whether it is
-        // too late.
+        // The enrolment looks expired or outdated, but was valid as of the last applied log entry
+        // (`logged`). Only the Raft log decides on expiry. So let the member propose a renewal,
+        // which succeeds if its log timestamp is early enough.
         if self.get(&request.name, request.key, logged).is_some() {
             return AgentVerdict::MayEnrol;
         }
@@ -244,10 +250,11 @@ impl Agents {
         }
     }
 
-    /// For an agent whose enrolment has ended, returns the invitation that originally enrolled it.
-    /// Returns `None` unless `shown`, the invitation that the agent presents now, is for the same
-    /// role. The two invitations may differ, because the token in the agent's settings may have
-    /// been replaced.
+    /// Finds the invitation with which an expired or replaced agent may enrol again: the one that
+    /// first enrolled it.
+    ///
+    /// `shown` is the invitation that the agent presents now. It may be a different one, if the
+    /// operator has changed the agent's token. Returns `None` unless both are for the same role.
     #[doc(hidden)]
     pub fn invitation_for_return(
         &self,
@@ -320,9 +327,8 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // If this key has used the invitation before, its enrolment has since ended, as by a
-            // revocation. The agent still has the token in its settings, and must not be able to
-            // enrol again with it.
+            // An agent's key may use each invitation only once. Otherwise a revoked agent, which
+            // still has the invitation's token in its settings, could simply enrol again.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }
@@ -341,17 +347,17 @@ impl Agents {
         }
     }
 
-    /// Returns the enrolled agent that the requesting agent could replace. That agent must have the
-    /// same name and role, and the name conflict must be the only reason to reject the request.
+    /// Returns the enrolled agent that the requesting agent could replace: one with the same name
+    /// and role. Returns `None` unless checking the request fails with a name conflict.
     pub fn replaceable(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
         let is_taken = matches!(self.check(request, now), Err(AgentEnrolRejection::Name(_)));
         let role = self.role_of(request.invitation?)?;
         self.named(&request.name, now).filter(|agent| is_taken && agent.role == *role)
     }
 
-    /// Applies the Raft log entry at `index`, which enrols the requesting agent in place of another
-    /// agent with the same name. `replaced` is the log index at which that other agent enrolled.
-    /// Does nothing if that agent no longer has the name.
+    /// Replaces an enrolled agent by the requesting agent, which has the same name. An enrolment is
+    /// identified by its Raft log index: `replaced` is the old one, and `index` the new one. Does
+    /// nothing if the old enrolment no longer holds the name.
     pub(super) fn replace(
         &mut self,
         request: &AgentEnrolRequest,
@@ -407,9 +413,11 @@ impl Agents {
         }
     }
 
-    /// Ends the enrolment of the agent `name`. If the cluster version and the size limit allow,
-    /// keeps it in `former`, so that the agent can enrol again with the same key. Returns whether
-    /// the name had an enrolment, even an expired one.
+    /// Ends the enrolment of the agent `name`. Returns `false` if there was none, not even an
+    /// expired one.
+    ///
+    /// The record moves to `former`, so that the agent can enrol again with the same key. It is
+    /// dropped instead before cluster version 5, or if `former` is full.
     fn make_former(&mut self, name: &NodeName) -> bool {
         let Some(ended) = self.enrolled.remove(name) else { return false };
         if self.allows_former_keys() && self.former.len() < AGENTS_MAX {
@@ -434,9 +442,11 @@ impl Agents {
         self.drop_unneeded(now);
     }
 
-    /// Forgets the ended enrolments that can't be resumed, because their invitation is no longer
-    /// usable. Also forgets the agents from a restored backup that the cluster has stopped waiting
-    /// for.
+    /// Frees two kinds of records:
+    ///
+    /// - expired or replaced agents (`former`) that can't enrol again, because their invitation is
+    ///   no longer usable;
+    /// - agents from a restored backup (`awaited`) that have not enrolled again in time.
     fn drop_unneeded(&mut self, now: Stamp) {
         let open =
             self.invitations.iter().filter(|invitation| invitation.closed(now, None).is_none());

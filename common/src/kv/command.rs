@@ -21,18 +21,18 @@ use crate::ops::request::{OnceId, Request, RequestTag};
 pub enum Command {
     /// A client's request.
     Asked(Request),
-    /// Does nothing but advance the clock that log entries carry, so that leases and other timed
-    /// items expire even without writes.
+    /// An empty command that only carries a timestamp. Leases and other timed items expire by the
+    /// timestamps of log entries, so an idle cluster needs these entries to expire them.
     Tick,
-    /// Removes a client's request for a lock from the lock's queue. If the lock was granted
-    /// meanwhile, the client keeps it, because it may already have learned of the grant through
-    /// another request.
+    /// Cancels a client's wait for a lock. Does nothing if the lock has been granted meanwhile: the
+    /// client may already have learned of the grant, and be using the lock.
     Withdraw {
         name: Key,
         /// The token that identifies the lock request to withdraw.
         token: u64,
     },
-    /// A member's report on whether it holds keys under a prefix whose mode is about to change.
+    /// Reports whether the member `node` stores keys that a pending change of a prefix's
+    /// replication mode affects. The change completes only if no member has such keys.
     Holds {
         /// The index of the log entry that requested the change of mode.
         change: u64,
@@ -45,17 +45,21 @@ pub enum Command {
         /// The index of the log entry that requested the change of mode.
         change: u64,
     },
-    /// Shrinks the cache of request results, which is kept for answering retries, to at most this
-    /// many bytes. It drops the values in those results, oldest first.
+    /// Frees memory in the cache of request results that answers retries. Drops the values from the
+    /// oldest results, aiming for a cache of at most this many bytes.
     ForgetValues(u64),
     /// Records that a joining node has used an invitation.
     Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
-    /// Ends these leases, of the kind whose renewals are not written to the Raft log. Each id comes
-    /// with the log index of the lease's last logged grant or renewal. A lease ends only if that
-    /// index is still current. From cluster version 3 on.
+    /// Ends leases that the leader has found expired. It is for leases whose renewals are kept in
+    /// memory instead of in the Raft log. From cluster version 3 on.
+    ///
+    /// Each id comes with the log index of the lease's last logged grant or renewal. If a later
+    /// entry has renewed the lease, it is not ended.
     Expire(Vec<(LeaseId, u64)>),
-    /// Renews all leases whose renewals were not written to the Raft log. They become logged
-    /// leases, which expire by the clock that log entries carry. From cluster version 3 on.
+    /// Converts all leases that are renewed only in memory into leases that are renewed and expired
+    /// through the Raft log, and restarts their TTLs. The leader uses this short entry if all of
+    /// them have expired, but the disk is too full for an `Expire` entry. From cluster version 3
+    /// on.
     LogLeases,
     /// Sets the cluster secret, with which new nodes join, if the cluster has none. The field is
     /// the hash of the secret that a member was started with. From cluster version 3 on.
@@ -94,7 +98,8 @@ impl Tag {
 pub struct Origin {
     pub tag: Option<Tag>,
     pub actor: Option<Actor>,
-    /// Whether the user is restricted to leases that they own.
+    /// Whether the requesting user may use only leases that they own. If so, a request for another
+    /// user's lease is refused.
     pub is_limited: bool,
     /// The idempotency key: commands with this id are executed only once within a day.
     pub once: Option<OnceId>,

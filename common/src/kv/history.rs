@@ -42,8 +42,9 @@ use crate::ops::watching::EventKind;
 /// The approximate memory for one change, not counting the value that it replaced.
 const CHANGE_BYTES: u64 = 256;
 
-/// A step back in time of more than this counts as a clock that was set back. Smaller steps are the
-/// normal difference between the clocks of two leaders.
+/// If a change's timestamp is more than this many ms before the previous change's, the wall clock
+/// is reported as having been set back. Smaller steps are normal clock skew between successive
+/// leaders.
 pub(crate) const SET_BACK_MS_MAX: u64 = 10_000;
 
 /// Who made a change, and when.
@@ -84,28 +85,32 @@ impl SummarizedMapValue for DeletionRevision {
     }
 }
 
-/// The changes of keys in raft mode, in order, from the compaction revision (the *floor*) on.
+/// The history of changes to Raft-replicated keys, oldest first. It reaches back to the compaction
+/// revision, `floor`.
 ///
-/// Invariants: neither revisions nor `log_ms` decrease from change to change; `deleted` has the
-/// last change of each key that was changed and does not exist any more; `bytes` is the size of all
-/// changes.
+/// Invariants:
+///
+/// - `events` is sorted by revision, and by the Raft log's clock (`log_ms`).
+/// - `deleted` maps each key whose last change is a deletion to that change's revision.
+/// - `bytes` is the total size of `events`.
 #[derive(Debug, Clone)]
 pub struct History {
     events: Vector<Event>,
     deleted: KeyMap<DeletionRevision>,
     index: HistoryKeyIndex,
-    /// An index for finding the revision at a wall-clock time. Each pair is a time in ms by a
-    /// leader's clock, and the last revision made at or before that time. Both increase from pair
-    /// to pair.
+    /// An index from wall-clock time to revision. Each pair is `(unix_ms, revision)`, with the last
+    /// revision made at or before that time by the leaders' clocks. Both increase from pair to
+    /// pair.
     ///
-    /// A revision is indexed only once a change with a later time follows. So the newest revision
-    /// may be missing, as may the revisions just before it whose time is not earlier.
+    /// The newest revisions may be missing: a revision is added only when a change with a later
+    /// time follows it.
     times: Vector<(u64, u64)>,
     /// The compaction revision: the oldest revision that can be read.
     floor: u64,
     bytes: u64,
-    /// The part of the history's size (`bytes`) that snapshots omit. For each change at the
-    /// compaction revision, that is the key's old value and the user who made the change.
+    /// How many of the history's `bytes` are in memory only. A snapshot saves the changes at the
+    /// compaction revision without their old values and user identities, and this is the size of
+    /// those parts.
     unsaved_bytes: u64,
     /// A running hash of all changes so far, including compacted ones.
     digest: u64,
@@ -114,8 +119,8 @@ pub struct History {
     cluster_version: u32,
 }
 
-/// Equality ignores `previous`, the revision of the key's previous change. That change may already
-/// have been compacted and removed from memory.
+/// Equality ignores the link to the key's previous change (`previous`). Nodes free compacted
+/// changes at different times, so that link can differ between equal histories.
 impl PartialEq for Event {
     fn eq(&self, other: &Self) -> bool {
         let what = |event: &Self| (event.kind, event.revision, event.author.clone(), event.log_ms);
@@ -169,8 +174,9 @@ impl History {
         let set_back =
             last.and_then(|last| set_back_between(last.author.unix_ms, author.unix_ms, revision));
         self.set_back = set_back.or(self.set_back);
-        // Add the previous change to the time index only if the new change has a later time.
-        // Otherwise the new change's entry would replace that entry anyway.
+        // The index from time to revision (`times`) needs only the last revision for each time. So
+        // add the previous change only now, when a change with a later time and revision follows
+        // it.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         if let Some(last) = last.filter(is_later) {
@@ -193,8 +199,9 @@ impl History {
         let event = self.events.get_mut(at).expect("it was just seen");
         event.kind = kind;
         event.after = after;
-        // The per-key index normally has only every eighth version of a key. Merging two changes
-        // can skip or reset version numbers, so always index a merged change.
+        // Always add a merged change to the per-key index. That index normally samples every eighth
+        // version of a key, to keep lookups short. A merge can skip or reset version numbers, and
+        // so miss the version that would have been sampled.
         self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
             return;
@@ -221,12 +228,13 @@ impl History {
         self.floor
     }
 
-    /// Restoring a backup makes the revision jump. If `revision` lies in such a gap, returns the
-    /// next revision that has a change, or else `latest`. `revision` must not be compacted.
+    /// Checks whether `revision` was skipped by a restore from a backup, which makes the revision
+    /// jump. If so, returns the end of the gap: the next revision with a change, or `latest` if
+    /// there is none. `revision` must not be compacted.
     ///
-    /// The cluster before the restore may have used that revision, for changes that are now lost.
-    /// The gap begins after the last change of a key in the backup. A gap is recognised only by its
-    /// length, so this also works for backups of earlier versions.
+    /// A client may know a skipped revision from before the restore, but its changes are lost. The
+    /// gap begins after the backup's last change of a key. It is recognised by its length alone, so
+    /// this also works for backups made by older releases.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
         let is_gap =
             |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
@@ -246,17 +254,17 @@ impl History {
         self.cluster_version = version;
     }
 
-    /// Returns the last time that a leader's clock was set back, unless the first change after that
-    /// has been compacted.
+    /// Returns the latest backward jump of the leaders' wall clock. Returns `None` if there was
+    /// none, or if it happened before the compaction revision.
     pub(crate) fn set_back(&self) -> Option<ClockSetBack> {
         self.set_back.filter(|set_back| set_back.revision >= self.floor)
     }
 
-    /// Raises the compaction revision to `floor`. [`Self::sweep`] frees the memory later.
+    /// Compacts the history up to the revision `floor`. [`Self::sweep`] frees the memory later.
     ///
-    /// The changes at revision `floor` keep their keys' previous values in memory, for watches that
-    /// lag behind. Snapshots omit those values: if that revision deleted all keys, they would be
-    /// most of the snapshot.
+    /// For the changes at `floor` itself, the keys' old values stay in memory, because lagging
+    /// watches need them. They are left out of snapshots, where they could take most of the space,
+    /// as when `floor` deleted all keys.
     pub fn compact(&mut self, floor: u64) {
         if floor > self.floor {
             self.floor = floor;
@@ -349,11 +357,11 @@ impl History {
     }
 
     /// Returns the revision of the first change after the wall-clock time `unix_ms`, or `None` if
-    /// there is none.
+    /// there is none. If that change is compacted, returns some revision below the compaction
+    /// revision.
     ///
-    /// The leaders' clocks can go back, so "first" means the change that follows the last one whose
-    /// time is at most `unix_ms`. If the wanted change is compacted, the result is some revision
-    /// below the compaction revision.
+    /// If a clock was set back, the history may pass `unix_ms` more than once. The last time
+    /// counts.
     pub fn first_behind(&self, unix_ms: u64) -> Option<u64> {
         self.events.back().filter(|newest| newest.author.unix_ms > unix_ms)?;
         let earlier = partition_point(&self.times, |(time, _)| *time <= unix_ms);
@@ -362,8 +370,8 @@ impl History {
         self.events.get(behind).map(|event| event.revision)
     }
 
-    /// Returns the first revision that follows all changes made before the time `log_ms`, by the
-    /// Raft log's clock. Returns 1 if the history has no change that old.
+    /// Finds the last change made before the time `log_ms`, by the Raft log's clock, and returns
+    /// its revision plus one. Returns 1 if no change is that old.
     pub fn first_since(&self, log_ms: u64) -> u64 {
         let older = partition_point(&self.events, |event| event.log_ms < log_ms);
         let last = older.checked_sub(1).and_then(|at| self.events.get(at));
@@ -408,9 +416,9 @@ impl History {
         stretches.flatten()
     }
 
-    /// Locates the changes of `key` from the revision `from` on, newest first. Each result is the
-    /// change's revision, and the number of changes before it in that revision.
-    /// [`Self::since_amid`] takes such a pair.
+    /// Locates the changes of `key` from the revision `from` on, newest first. Yields
+    /// `(revision, offset)` for [`Self::since_amid`]. One revision can change several keys, and
+    /// `offset` is this change's position among them.
     pub(super) fn positions_of(
         &self,
         store: &Store,
@@ -444,9 +452,9 @@ impl History {
         )
     }
 
-    /// Returns the first few changes of `key` at or after the revision `from`, newest first. They
-    /// end at the next change that the sparse per-key index has, or else at `last`, the revision of
-    /// the key's last change.
+    /// Returns a short batch of the changes of `key`, newest first. The batch covers the revisions
+    /// from `from` up to the key's next entry in the sparse per-key index. If there is no such
+    /// entry, it ends at `last`, the revision of the key's latest change.
     fn first_changes_since<'a>(
         &'a self,
         key: &Key,
@@ -554,9 +562,10 @@ impl History {
 }
 
 impl Event {
-    /// Adds this change to the per-key index if needed. The index is sparse: it has about every
-    /// eighth change of a key, and the changes that could not be found quickly within a large
-    /// revision.
+    /// Adds this change to the sparse per-key index, in two cases:
+    ///
+    /// - It is sampled, as about every eighth change of a key is.
+    /// - Its revision changed many keys, and a search among them would miss it without the index.
     fn add_to_index(&mut self, index: &mut HistoryKeyIndex) {
         let [before, after] =
             [&self.before, &self.after].map(|item| item.as_ref().map(|item| item.version));
@@ -565,9 +574,10 @@ impl Event {
         }
     }
 
-    /// The estimated size of a change in bytes, without its user and the key's old value. Members
-    /// of all releases must compute the same size. So the key's length is added only for binary
-    /// keys, which may be long.
+    /// The estimated size of a change in bytes, without its user and the key's old value.
+    ///
+    /// A text key's length is not counted, because all releases must compute the same size. A
+    /// binary key can be long, so its length is added.
     fn base_weight(&self) -> u64 {
         CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
     }

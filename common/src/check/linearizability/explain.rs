@@ -24,17 +24,16 @@ use super::search::LinearizationResult;
 /// are kept, because the violation is among them.
 const ROWS_MAX: usize = 40;
 
-/// The most search steps spent on shrinking a linearizability counterexample by dropping single
-/// answers. That phase of shrinking repeats the search most often. This many steps take a few
-/// seconds in a debug build.
+/// The budget of search steps for the last phase of shrinking a linearizability counterexample.
+/// That phase repeats the search for each answer that it tries to drop, so it is the most
+/// expensive. This many steps take a few seconds in a debug build.
 const CORE_STEPS_MAX: u64 = 100_000;
 
 /// Explains why one key's operations are not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub key: String,
-    /// The first answer that makes the history non-linearizable: the client that received it, and
-    /// when.
+    /// The client and the arrival time of the answer at which the history stops being linearizable.
     pub last: (usize, Duration),
     /// Values that were read although no write can have stored them.
     pub invented: Vec<String>,
@@ -124,8 +123,9 @@ fn written(operation: &Operation) -> Option<&str> {
     operation.action.value().filter(|_| operation.outcome != Outcome::Failed)
 }
 
-/// A non-linearizable history of one key, which is being shrunk for the error report. The methods
-/// identify each answer by the index of its operation in `operations`.
+/// A non-linearizable history of one key, which is being shrunk for the error report.
+///
+/// In the methods, `answers` lists answered operations by their index in `operations`.
 #[derive(Debug, Clone, Copy)]
 struct Counterexample<'a> {
     operations: &'a [&'a Operation],
@@ -154,9 +154,9 @@ impl Counterexample<'_> {
         answers
     }
 
-    /// Shrinks a non-linearizable set of `answers` by dropping as much of its beginning as
-    /// possible. Returns the remaining answers, which are still not linearizable, and the time at
-    /// which they begin.
+    /// Shrinks a linearizability counterexample by dropping as many of its earliest operations as
+    /// possible. `answers` lists its answered operations by index. Returns the remaining indexes,
+    /// and the time at which the shortened history begins.
     fn shortest_suffix(&self, mut answers: Vec<usize>) -> (Vec<usize>, Duration) {
         let operation = |position: &usize| self.operations[*position];
         answers.sort_by_key(|position| operation(position).invoked);
@@ -182,9 +182,9 @@ impl Counterexample<'_> {
         (answers, beginnings[wrong])
     }
 
-    /// Shrinks a non-linearizable set of `answers` by dropping each answer without which the set is
-    /// still not linearizable. Stops early if the budget of search steps runs out. Tries to drop
-    /// large chunks first, since nearly all answers can be dropped.
+    /// Shrinks a linearizability counterexample to the `answers` that the violation needs. Tries to
+    /// drop large chunks first, since nearly all answers can be dropped. Stops early if the budget
+    /// of search steps runs out.
     fn core(&self, mut answers: Vec<usize>, from: Duration) -> Vec<usize> {
         let mut steps_left = CORE_STEPS_MAX.min(self.steps_max);
         let mut part = answers.len().div_ceil(2);

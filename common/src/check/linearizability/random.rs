@@ -118,8 +118,8 @@ fn has_order(left: &[&Operation], value: Option<&str>) -> bool {
     })
 }
 
-/// Generates a few operations on one key with arbitrary answers, which need not be linearizable.
-/// Gets and swaps see values that the first four operations could have written.
+/// Generates up to seven operations on one key. Their answers are random, so the history may or may
+/// not be linearizable. Operation `n` can write `vn`, and reads pick from `v0` to `v3`.
 fn anything() -> impl Strategy<Value = Vec<Operation>> {
     let one = (0..10_u8, 0..4_usize, 0..12_u64, 0..6_u64, 0..4_u8);
     prop::collection::vec(one, 1..8).prop_map(|draws| {

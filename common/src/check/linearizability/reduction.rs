@@ -28,14 +28,16 @@ use std::time::Duration;
 
 use crate::history::{Action, Answer, Observed, Operation, Outcome};
 
-/// One key's history, prepared for the linearizability search. It consists of blocks (groups of
-/// operations that must be adjacent), and of unanswered puts and deletes, which the search may use
-/// or leave out.
+/// One key's history, prepared for the linearizability search.
+///
+/// The search must order all `blocks`, which are groups of operations that must be adjacent. It may
+/// also use unanswered puts and deletes, or leave them out.
 ///
 /// Invariants:
 ///
-/// - `blocks` is sorted by `deadline`.
-/// - `release_min[i]` is the earliest `release` in `blocks[i..]`.
+/// - `blocks` is sorted by each block's earliest return (`deadline`).
+/// - `release_min[i]` is the minimum over `blocks[i..]` of each block's latest invocation
+///   (`release`).
 /// - The unanswered operations are sorted by invocation time.
 #[derive(Debug)]
 pub(super) struct ReducedHistory {
@@ -50,9 +52,9 @@ pub(super) struct ReducedHistory {
 /// A group of operations that are adjacent in every linearization, such as a put and the gets that
 /// saw its value.
 ///
-/// `release` is the group's latest invocation, and `deadline` is its earliest return. Block A can
-/// precede block B unless B's `deadline` is before A's `release`. A block's own `deadline` may be
-/// before its `release`, as when a get begins after the put has returned.
+/// Block A must precede block B if A's earliest return (`deadline`) is before B's latest invocation
+/// (`release`). These two times are not an interval: if a get begins after its put has returned,
+/// their block's `deadline` is before its `release`.
 #[derive(Debug)]
 pub(super) struct LinearizationBlock {
     pub(super) kind: LinearizationBlockKind,
@@ -64,8 +66,8 @@ pub(super) struct LinearizationBlock {
     pub(super) deadline: Duration,
 }
 
-/// How a group of operations (a block) in a linearization depends on the key's existence, and how
-/// it changes that existence.
+/// Classifies a group of adjacent operations in a linearization by whether the key exists before
+/// and after the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationBlockKind {
     /// A put and its gets: afterwards the key exists.
@@ -100,13 +102,14 @@ impl OperationsOnValue<'_> {
 
 impl ReducedHistory {
     /// Prepares one key's operations for the linearizability search, by grouping those that must be
-    /// adjacent into blocks.
+    /// adjacent into blocks. Returns `None` if the history is obviously not linearizable, for
+    /// example because a get saw a value before it was put.
     ///
-    /// Operation `i` is treated as unanswered if `believed[i]` is false. If `from` is above zero,
-    /// operations answered before that time are left out, and the key may start with any value.
+    /// Two parameters serve to shrink a counterexample:
     ///
-    /// Returns `None` if the history is obviously not linearizable: a get saw a value that was put
-    /// only after the get returned, or two blocks must each precede the other.
+    /// - If `believed[i]` is false, operation `i` is treated as unanswered.
+    /// - If `from` is above zero, the history starts at that time, with any value in the key.
+    ///   Operations answered earlier are left out.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
         let may_exist_at_start = from > Duration::ZERO;
         let mut pieces = KeyOperationsByOutcome::default();
@@ -122,9 +125,9 @@ impl ReducedHistory {
             mut optional_puts,
             mut optional_deletes,
         } = pieces;
-        // A successful swap proves that the value it replaced was stored. Record that first, so
-        // that the loop below does not treat the put of that value as one that may never have
-        // happened.
+        // A successful compare-and-swap from A to B proves that the put of A took effect, even if
+        // that put got no answer. Record this first, or the next loop would treat that put as
+        // optional.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
             confirm_swapped_values(value, &mut clusters, may_exist_at_start)?;
         }
@@ -148,8 +151,8 @@ impl ReducedHistory {
     }
 }
 
-/// One key's operations, sorted into groups for the linearizability search: by the value that they
-/// wrote or read, or separately if they involve no value.
+/// One key's operations, grouped for the linearizability search. `clusters` maps each value to the
+/// operations that wrote or read it. The other fields hold operations that are not tied to a value.
 #[derive(Debug, Default)]
 struct KeyOperationsByOutcome<'a> {
     clusters: BTreeMap<&'a str, OperationsOnValue<'a>>,
@@ -223,16 +226,17 @@ fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<Lineariz
         }
         blocks.push(LinearizationBlock { kind: LinearizationBlockKind::Write, release, deadline });
     }
-    // The loop followed each chain of swaps from the put that began it. If it missed a swap, then
-    // swaps replaced each other's values in a cycle, which is impossible.
+    // Every compare-and-swap must belong to a chain of values that begins with a put. `joined`
+    // counts the swaps in such chains, and `next` has all swaps. Any others form a cycle (A to B, B
+    // to A), which can't be linearized.
     (joined == next.len()).then_some(blocks)
 }
 
-/// Marks the values that `value` replaced through a chain of swaps as certainly stored: a swap that
-/// took effect proves that the key held the swap's old value.
+/// Marks the values that preceded `value` as certainly written. If a compare-and-swap from A to
+/// `value` took effect, the key must have held A. The same goes for a swap that wrote A, and so on.
 ///
-/// Returns `None` if no operation wrote one of those old values, unless `may_exist_at_start` allows
-/// the key to start with any value.
+/// Returns `None` if no operation wrote such a value. With `may_exist_at_start`, it counts as the
+/// key's initial value instead.
 fn confirm_swapped_values<'a>(
     value: &str,
     clusters: &mut BTreeMap<&'a str, OperationsOnValue<'a>>,
@@ -257,9 +261,11 @@ fn confirm_swapped_values<'a>(
     Some(())
 }
 
-/// Whether two blocks (groups of adjacent operations) must each precede the other, so that no
-/// linearization exists. A stale read causes this: another put lies between a put and its get. This
-/// check is a shortcut, because the full search could take long to find the same violation.
+/// Whether two groups of adjacent operations must each precede the other, so that no linearization
+/// exists. Example: put A, put B, and a get of A run one after another. The group "put A, get A"
+/// must then be both before and after put B.
+///
+/// This is a shortcut: the full search could take long to find the same violation.
 fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
@@ -268,8 +274,9 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     });
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
-        // Among the blocks sorted before `block`, count those that must precede it: one of their
-        // operations returned (`deadline`) before one of `block`'s was invoked (`release`).
+        // Look for a block that must both precede and follow `block`. The first `before` blocks
+        // must precede it: each has an operation that returned before one of `block`'s began. The
+        // next line checks the reverse for any of them.
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

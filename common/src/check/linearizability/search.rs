@@ -31,12 +31,11 @@ pub(super) enum LinearizationResult {
     OutOfSteps,
 }
 
-/// The blocks (groups of adjacent operations) that a partial linearization contains, by index. This
-/// is the set of linearized operations in Lowe's algorithm.
+/// The set of blocks (groups of adjacent operations) that the search has linearized so far, as in
+/// Lowe's algorithm. Blocks are identified by index.
 ///
-/// Invariant: the set has all indexes below `all_before`, lacks `all_before` itself, and keeps
-/// higher indexes in `beyond`. `beyond` stays small, because it can hold only blocks that are
-/// concurrent with the block `all_before`.
+/// Invariant: `all_before` is the lowest index that is not in the set. `beyond` has the set's
+/// higher indexes. It stays small, because its blocks are all concurrent with block `all_before`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LinearizedBlocks {
     all_before: usize,
@@ -75,17 +74,17 @@ struct OptionalOpsUsed {
     deletes: usize,
 }
 
-/// The states that the linearizability search has already visited, so that it can skip repeats.
-/// Each state has the lowest counts of unanswered puts and deletes that were needed to reach it.
+/// The states that the linearizability search has already visited, so that it can skip repeats. For
+/// each state, it records how few unanswered puts and deletes were enough to reach it.
 #[derive(Debug, Default)]
 struct VisitedStates {
     reached: BTreeMap<LinearizationSearchState, Vec<OptionalOpsUsed>>,
 }
 
 impl VisitedStates {
-    /// Records a partial linearization as visited, and returns whether the search should explore
-    /// it. Returns `false` if the search has already reached the same state using at most as many
-    /// unanswered puts and at most as many unanswered deletes.
+    /// Records a partial linearization as visited. Returns `false` if the search can skip it,
+    /// because an earlier visit reached the same state at no higher cost. The cost is the number of
+    /// unanswered puts, and of unanswered deletes, that are assumed to have taken effect.
     fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
@@ -128,9 +127,11 @@ pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> Lineariz
     LinearizationResult::NoOrder
 }
 
-/// The blocks (groups of adjacent operations) that the linearizability search tries to append next,
-/// at most one of each kind. An unanswered put or delete may be appended only if it was invoked by
-/// `deadline`.
+/// The choices for the next step of the linearizability search. Each is the index of a block (a
+/// group of adjacent operations), and there is at most one for each kind of block.
+///
+/// `deadline` is the earliest return among the blocks that are not ordered yet. An unanswered put
+/// or delete that was invoked later can't come next.
 #[derive(Debug, Default)]
 struct LinearizationCandidates {
     write: Option<usize>,
@@ -144,10 +145,10 @@ impl LinearizationCandidates {
         let first = linearized.all_before;
         let others = first + 1..reduced.blocks.len();
         let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
-        // A block can come next only if all its operations were invoked (`release`) by the time
-        // that any other remaining block had an answer (`deadline`). Blocks are sorted by
-        // `deadline`, so the limit for `first` is the second block's, and the limit for all others
-        // is `first`'s.
+        // A block of operations can't come next if another remaining block had returned an answer
+        // before this block's last operation began. So find the earliest such return (`deadline`).
+        // Blocks are sorted by it: `first` is limited by the second block, and all other blocks by
+        // `first`.
         let deadline = reduced.blocks[first].deadline;
         let second_deadline =
             others.peek().map_or(Duration::MAX, |block| reduced.blocks[*block].deadline);
@@ -162,9 +163,9 @@ impl LinearizationCandidates {
         candidates
     }
 
-    /// Chooses `block` as the next one of its kind for the linearizability search to try, unless
-    /// one is chosen already or an operation in `block` was invoked after `release_max`. Call this
-    /// in ascending order of the blocks' `deadline`.
+    /// Offers `block` as a candidate for the next step of the linearizability search. It qualifies
+    /// if all its operations were invoked by `release_max`. The first qualifying block of each kind
+    /// wins, so offer blocks in the order of their earliest return (`deadline`).
     fn consider(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
         let candidate = match reduced.blocks[block].kind {
             LinearizationBlockKind::Write => &mut self.write,
@@ -207,8 +208,9 @@ impl PartialLinearization {
             let used = OptionalOpsUsed { deletes: used.deletes + 1, ..*used };
             next.push((block, self.append(block, false, used)));
         }
-        // This order affects only the search's speed. Prefer extensions that use few unanswered
-        // operations, and then those whose new block was answered earliest.
+        // Sort so that the search first tries the extension that assumes the fewest unanswered
+        // operations took effect. Ties go to the operations that returned earliest. This order
+        // affects only the search's speed.
         next.sort_by_key(|(block, after)| Reverse((after.used.puts + after.used.deletes, *block)));
         next.into_iter().map(|(_, after)| after).collect()
     }

@@ -25,8 +25,13 @@ pub struct Round {
     unasked: Vec<String>,
 }
 
-/// Why an address is contacted during cluster discovery. The order matters: the later the variant,
-/// the more cases in which a missing answer keeps this node from creating a cluster.
+/// Where an address to contact during cluster discovery came from. The variants are ordered by how
+/// much an answer from that address is needed before this node creates a cluster:
+///
+/// - `InitialMember`: a node in `--initial-members`. Silence at this address alone blocks nothing.
+/// - `Seed`: an address from `--join`. Its silence blocks `init`.
+/// - `Candidate`: a node that tries to create the cluster. Its silence also blocks automatic
+///   creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DiscoveryAddressSource {
     InitialMember,
@@ -121,8 +126,8 @@ impl Round {
     /// Decides whether to join or to wait, if this discovery round has found existing clusters.
     /// Returns `None` if it has found none.
     ///
-    /// A node with a different secret may also claim to have a cluster. That keeps this node from
-    /// creating a cluster, but not from joining another.
+    /// If the only clusters found use a different secret, this node waits instead of creating its
+    /// own. Such clusters are ignored once a cluster with this node's secret is found.
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
         let mut clusters = BTreeMap::new();
         let mut accepting = Vec::new();
@@ -163,9 +168,10 @@ impl Round {
         self.silent(DiscoveryAddressSource::Candidate)
     }
 
-    /// Describes one address that is unreachable or has a different secret, for a message to the
-    /// operator. Ignores addresses whose source sorts before `least`. A different secret is
-    /// reported first, because waiting does not fix it.
+    /// Describes, for the operator, one address that gave no usable answer during cluster
+    /// discovery. Only addresses whose source is `least` or a later variant are considered. An
+    /// address with a different secret is preferred to an unreachable one, because waiting does not
+    /// fix it.
     fn silent(&self, least: DiscoveryAddressSource) -> Option<String> {
         let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, result))| match result {

@@ -2,8 +2,10 @@
 
 use crate::identity::{ClusterId, NodeName};
 
-/// Why a node neither joins nor creates a cluster. In variants with an `Option<String>`, that field
-/// describes an address to contact, such as one from `--join`, that gave no valid answer.
+/// Why a node is still waiting, instead of joining or creating a cluster.
+///
+/// An `Option<String>` field adds a detail to the message, such as "10.0.0.2:7101 has a different
+/// secret".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapWaitReason {
     #[error(

@@ -51,9 +51,9 @@ impl Membership {
             self.config.mode = mode;
             self.enter(now, cluster);
         }
-        // While this node was away, `host` may have taken over the name of another member. Raise
-        // the version (`epoch`) of `host`'s entry, so that it replaces that member's entry in the
-        // list.
+        // `host` is the member that accepted this node's join. This node's list may be outdated,
+        // and still have a disconnected member under `host`'s name. Give `host`'s entry a higher
+        // version (`epoch`), so that it replaces the old one.
         if let Some(holder) = self.members.named(&host.name)
             && ![host.id, self.config.node].contains(&holder.id)
             && !self.is_connected(holder.id)
@@ -109,9 +109,9 @@ impl Membership {
         self.learn_of(self.record_of(hello));
     }
 
-    /// Updates the member list from the hello of a member that has just connected. While probing is
-    /// active, that member itself brings its new entry to all other members. Otherwise this node
-    /// forwards the change.
+    /// Updates the member list from the handshake of a member that has just connected, and forwards
+    /// any change to the other members. With SWIM-style probing, nothing is forwarded, because that
+    /// member informs the others itself.
     pub(super) fn merge_hello(&mut self, hello: Hello) {
         if self.merge_member(&self.record_of(hello)) {
             self.pass_on_members();
@@ -169,11 +169,10 @@ impl Membership {
         has_changed
     }
 
-    /// Saves a membership change that another node has made, and forwards it to all peers if
-    /// needed.
+    /// Saves a membership change that another node has made, and forwards it to all peers.
     ///
-    /// Forwarding is not needed while SWIM-style probing is active. The node that made the change
-    /// then makes sure that all members get it, and each probe compares the member lists.
+    /// With SWIM-style probing, the change is only saved. Its originator then delivers it to all
+    /// members, and each probe detects member lists that still differ.
     fn pass_on_members(&mut self) {
         if self.is_probed {
             self.mark_members_changed();

@@ -11,9 +11,9 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::time::Time;
 
-/// While a node waits for its disk to save the membership, it holds back its messages and sends
-/// only keep-alives. After this many election timeouts it stops the keep-alives, so that its peers
-/// treat it as failed.
+/// How many election timeouts a node may wait for its disk before it lets its peers treat it as
+/// failed. While it saves the membership, it holds back its messages and sends only keep-alives.
+/// After this limit, it stops those too.
 const SAVING_TIMEOUTS_MAX: u32 = 10;
 
 /// A connected peer.
@@ -132,11 +132,11 @@ impl Membership {
         }
     }
 
-    /// Handles a new connection to a peer. Returns `false` if the link must be closed, because
-    /// another connected member has the peer's name.
+    /// Handles a new connection to a peer. Returns `false` if the connection must be closed,
+    /// because another connected member has the peer's name.
     ///
-    /// The peer is sent the member list before any other data, because a joining node must know
-    /// whom to connect to before it syncs. Spec: Link.
+    /// Sends the member list before any replicated data: a joining node must know whom to connect
+    /// to before it starts to catch up. Spec: Link.
     pub(crate) fn on_peer_up(&mut self, now: Time, hello: &Hello) -> bool {
         let peer = hello.node;
         let name = hello.name.clone();
@@ -200,8 +200,9 @@ impl Membership {
         }
     }
 
-    /// Finishes a pending key rotation if possible, and signals that heartbeats are due. Runs once
-    /// per heartbeat interval, or once per round of probes if probing has replaced the heartbeats.
+    /// Does the periodic membership work: finishes a pending key rotation if possible, and tells
+    /// the replication modes to send their heartbeats. Runs once per heartbeat interval, or once
+    /// per round of SWIM-style probes.
     pub(crate) fn on_round(&mut self, now: Time) {
         self.finish_key_rotation_if_ready();
         self.actions.push(MembershipAction::Notify(now, MembershipEvent::Beat));

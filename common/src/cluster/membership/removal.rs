@@ -45,15 +45,15 @@ impl Membership {
         }
     }
 
-    /// Returns `true` if a joining node must wait because it has the name of an absent member.
+    /// Handles a joining node that wants the name of an absent member. Returns `true` if the node
+    /// must wait while this node dials it back, and `false` if there is no name conflict.
     ///
-    /// The node gets the name only after it has answered a connection to its own address. That
-    /// check is needed because `hello` could be stale: the absent member may be the one that
-    /// replaced its sender.
+    /// Dialling back proves that the joining node is still running. Otherwise a delayed `hello`
+    /// from a dead node could evict the member that has since replaced it.
     ///
     /// # Errors
     ///
-    /// Returns the reason for refusing the node, if the check of its address has failed.
+    /// Returns the reason for refusing the node, if dialling it back has failed.
     pub(crate) fn look_at(&mut self, hello: &Hello) -> Result<bool, String> {
         if self.members.named(&hello.name).is_none_or(|known| known.id == hello.node) {
             return Ok(false);
@@ -121,8 +121,8 @@ impl Membership {
         }))
     }
 
-    /// Stops this node if the gossiped member list shows that it was removed. In a cluster with a
-    /// Raft log, `is_removed` is always false, because Raft decides on removals there.
+    /// Stops this node if the gossiped member list shows that it was removed. Does nothing in a
+    /// cluster with a Raft log, where only Raft decides on removals.
     pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
             self.observe(Event::Removed);

@@ -64,7 +64,8 @@ impl Membership {
             return;
         }
         self.is_unsaved = true;
-        // Disconnect any older daemon that was started while the version was being raised.
+        // Disconnect peers that don't support the new cluster version. All members supported it
+        // when the upgrade began, but one may have restarted with an older release since.
         let outdated = self.links.iter().filter(|(_, link)| link.version < version);
         for peer in outdated.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
             self.close(now, peer, "it does not know the cluster's version");

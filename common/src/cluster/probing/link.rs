@@ -5,18 +5,20 @@ use std::time::Duration;
 use crate::cluster::probing::{InboundPeerTrafficKind, PeerTiming, Probe, Rumor};
 use crate::time::Time;
 
-/// How many heartbeat intervals of silence make the failure detector consider a peer late, either
-/// with its regular traffic or with its answer to a probe.
+/// How many heartbeat intervals the failure detector waits for a peer before it considers the peer
+/// late. This applies both to an answer to a probe, and to the next message of a peer that sends
+/// regularly.
 const GAP_INTERVALS: u32 = 2;
 
-/// A peer counts as sending steadily once its messages have arrived for this many heartbeat
-/// intervals, with no gap longer than [`GAP_INTERVALS`]. Such a peer is probed as soon as its
-/// messages stop.
+/// For how many heartbeat intervals a peer must send regularly before its traffic serves as its
+/// heartbeat. If that traffic then stops, the peer is probed at once. "Regularly" means with no gap
+/// above [`GAP_INTERVALS`].
 const STEADY_INTERVALS: u32 = 3;
 
-/// The message that the failure detector must send to a peer next. Each variant also serves as all
-/// earlier ones: a probe (`Question`) also answers the peer's probe, and an answer also shows that
-/// this node is alive.
+/// The message that the failure detector must send to a peer next.
+///
+/// The variants are ordered so that the greatest pending one is enough. A probe (`Question`) also
+/// carries the answer to the peer's last probe, and any message is a sign of life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PendingProbeMessage {
     Nothing,
@@ -25,8 +27,8 @@ pub(super) enum PendingProbeMessage {
     Question,
 }
 
-/// Which members have been notified that a peer is late in answering this node's probe. `Helpers`
-/// are the few members that are asked to probe the peer too, as in SWIM's indirect probes.
+/// Whom this node has told that a peer is late in answering a probe: nobody, a few `Helpers`, or
+/// all members. The helpers are asked to probe the peer too, as in SWIM's indirect probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SuspicionSpread {
     Nobody,
@@ -44,8 +46,8 @@ struct OpenProbe {
     /// numbers, and an answer to any of them counts as an answer to this probe.
     number: u64,
     sent_at: Time,
-    /// The start of the peer's silence, for failure detection. If a message from the peer arrives
-    /// after this time, the silence is measured from that message instead.
+    /// The time from which the probed peer counts as silent, unless a message from it has arrived
+    /// since.
     since: Time,
     /// Whether another member has confirmed that the probed peer does not answer its probes either.
     is_seconded: bool,
@@ -56,11 +58,12 @@ struct OpenProbe {
 pub(super) struct ProbedLink {
     pace: PeerTiming,
     heard: Time,
-    /// When the peer's latest run of regular messages began, and when the last of them arrived. A
-    /// long gap starts a new run. A peer with a long run is probed as soon as its messages stop.
+    /// The arrival times `(first, last)` of the peer's latest unbroken series of messages, not
+    /// counting the failure detector's own traffic. A long series shows that the peer sends
+    /// regularly, so it is probed as soon as it stops.
     traffic_run: Option<(Time, Time)>,
-    /// When this node last received a probe from the peer, or an answer to its own probe. Only
-    /// these messages carry the peer's replication state.
+    /// When the last probe, or answer to a probe, arrived from the peer. The failure detector takes
+    /// turns among peers, and probes next the one for which this time is oldest.
     exchanged: Time,
     open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
@@ -72,9 +75,11 @@ pub(super) struct ProbedLink {
     round_trips: [Option<Duration>; 2],
     owed: PendingProbeMessage,
     rumors: Vec<Rumor>,
-    /// Whether the peer must be probed in every round, instead of only occasionally. This is set
-    /// while the peer has not acknowledged this node's replication state, or reports that it
-    /// receives nothing from this node.
+    /// Whether to probe the peer at every heartbeat interval, instead of only occasionally. It is
+    /// set in two cases:
+    ///
+    /// - The peer has not acknowledged this node's latest state, which probes carry.
+    /// - The peer reports that it receives nothing from this node.
     pub(super) is_unsettled: bool,
 }
 
@@ -112,8 +117,9 @@ impl ProbedLink {
         }
     }
 
-    /// Handles a probe, or an answer to a probe, from the peer. If the message answers this node's
-    /// outstanding probe, returns which members had been told that the peer was late.
+    /// Handles a failure-detector message from the peer: a probe, an answer, or both. Returns
+    /// `Some` if it answers this node's outstanding probe. The value says which members, if any,
+    /// had been told that the answer was late.
     pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
@@ -132,16 +138,16 @@ impl ProbedLink {
         self.open_probe.is_some()
     }
 
-    /// Returns whether this node or another member has reported the peer as late, while this node's
-    /// probe is still unanswered.
+    /// Returns whether the peer is under suspicion: this node's probe is unanswered, and this node
+    /// or another member has already reported the peer as late.
     pub(super) fn is_overdue(&self) -> bool {
         self.open_probe
             .as_ref()
             .is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
-    /// Returns whether the peer's last message is so recent that no member could consider the peer
-    /// late yet.
+    /// Returns whether a message from the peer has arrived within the last two heartbeat intervals,
+    /// so that the peer does not count as late.
     pub(super) fn was_just_heard(&self, now: Time) -> bool {
         now.since(self.heard) < self.gap_max()
     }
@@ -162,9 +168,14 @@ impl ProbedLink {
         !self.has_open_probe() && now.since(self.exchanged) >= self.gap_max()
     }
 
-    /// Returns whether the peer must be probed now, without waiting for its turn among all peers.
-    /// That is so if its regular messages have stopped, if `is_unsettled` is set, or if an
-    /// unanswered probe needs repeating. `interval` is the time between rounds of probes.
+    /// Returns whether the peer needs a probe now, outside the usual rotation through all peers.
+    /// That is so in three cases:
+    ///
+    /// - The peer used to send regularly, and has stopped.
+    /// - The peer is marked for probing in every round (`is_unsettled`).
+    /// - An unanswered probe must be retransmitted.
+    ///
+    /// `interval` is the time between rounds of probes.
     pub(super) fn is_due(&self, now: Time, interval: Duration) -> bool {
         let waited = now.since(self.sent.1);
         self.expected_by().is_some_and(|due| due <= now)
@@ -179,8 +190,9 @@ impl ProbedLink {
         if self.has_open_probe() {
             return;
         }
-        // Measure the peer's silence from one heartbeat interval before its answer is expected.
-        // With regular heartbeats, the last one would have arrived no earlier than that.
+        // Backdate the start of the peer's silence to one heartbeat interval before its answer is
+        // expected. A peer that sent regular heartbeats would have been last heard about then, so
+        // the same timeouts suit probes and heartbeats.
         let mut since = saturating_sub_time(now + self.round_trip(), self.pace.interval);
         if self.is_steady() && !self.was_just_heard(now) {
             since = saturating_sub_time(now, self.pace.interval * STEADY_INTERVALS);
@@ -213,13 +225,16 @@ impl ProbedLink {
         }
     }
 
-    /// If the peer is late in answering a probe, returns which members must now be notified.
-    /// `unhealthy` is Lifeguard's local health multiplier: it makes this node wait longer if it was
-    /// recently paused, or has suspected a peer wrongly.
+    /// Spreads the suspicion of a peer whose answer to a probe is late. Returns whom to notify now:
+    /// a few helpers at first, and all members once another member confirms the silence. Returns
+    /// `None` if there is nobody new to notify.
+    ///
+    /// `unhealthy` lengthens the wait for the answer. It is raised if this node was recently
+    /// paused, or has suspected a peer wrongly (Lifeguard's local health multiplier).
     pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
-        // This check runs only once per heartbeat interval. Subtract half an interval from the
-        // wait, so that a wait of two intervals ends at the second check, and does not slip to the
-        // third.
+        // Shorten the wait by half a heartbeat interval, to allow for timer jitter. This code runs
+        // once per interval, so a run that came slightly too early would delay the report by a
+        // whole interval.
         let wait = (self.gap_max() * (1 + unhealthy)).min(self.pace.silence_max / 2);
         let is_overdue = self.has_waited(now, wait.saturating_sub(self.pace.interval / 2));
         let open_probe = self.open_probe.as_mut().filter(|_| is_overdue)?;
@@ -232,8 +247,8 @@ impl ProbedLink {
         Some(open_probe.spread)
     }
 
-    /// Avoids blaming the peer for a pause of this node, which last checked the link at `from`. At
-    /// most `grace` of the time since then counts as the peer's silence.
+    /// Excludes a pause of this node from the peer's measured silence. `from` is when this node
+    /// last checked the peer. Any time since then beyond `grace` is taken to be such a pause.
     pub(super) fn discount_pause(&mut self, now: Time, from: Time, grace: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             let unseen = now.since(from.max(open_probe.sent_at)).saturating_sub(grace);
@@ -275,8 +290,9 @@ impl ProbedLink {
         self.owed != PendingProbeMessage::Nothing
     }
 
-    /// Builds the failure detector's next message for the peer. The `bool` is true for a probe or
-    /// an answer, to which the caller must attach this node's replication state.
+    /// Builds the failure detector's next message for the peer. The `bool` is true if the message
+    /// is a probe or an answer to one. The caller must then piggyback the replication modes'
+    /// heartbeats on it.
     pub(super) fn take_probe(&mut self, now: Time) -> (Probe, bool) {
         let owed = std::mem::replace(&mut self.owed, PendingProbeMessage::Nothing);
         if owed == PendingProbeMessage::Question {

@@ -10,7 +10,8 @@ use crate::cluster::survey::Knowledge;
 use crate::identity::{NodeId, NodeName};
 use crate::term::EntryId;
 
-/// The Raft configurations in a node's log. They show which members a node with an older log knows.
+/// The history of Raft membership configurations in one node's log. Recovery uses it to infer the
+/// configuration of another node, whose log is shorter.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The Raft membership configurations in this log, oldest first. Each comes with the first log
@@ -33,20 +34,19 @@ impl RaftConfigMembers {
 }
 
 impl History {
-    /// Infers the Raft configuration of another node, whose log ends with the entry `last`, from
-    /// this node's log. Returns `None` if the other log is newer than this one, or ends within this
-    /// log's snapshot.
+    /// Returns the Raft configuration that was in effect at the log entry `last`. This predicts the
+    /// configuration of another node whose log ends there, assuming that no membership change
+    /// exists only in that node's log.
     ///
-    /// Assumes that uncommitted entries that only the other log has do not change the membership.
+    /// Returns `None` if `last` is newer than this log's end, or was compacted into its snapshot.
     pub(super) fn at(&self, last: EntryId) -> Option<&RaftConfigMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
 }
 
-/// What determines one node's part in a Raft election: its last log entry, the voters in its
-/// configuration, and the members that it knows. Both sets are empty if the node's configuration is
-/// unknown.
+/// The inputs for predicting one node's behaviour in a Raft election: its last log entry, and the
+/// `voters` and `members` that it knows. Both sets are empty if its configuration is unknown.
 #[derive(Debug, Default)]
 pub(crate) struct NodeElectionKnowledge {
     last: EntryId,
@@ -77,8 +77,8 @@ impl NodeElectionKnowledge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ElectionForecast {
     Elects,
-    /// Whether a leader can be elected depends on these nodes. Each of them either has an unknown
-    /// Raft configuration, or would connect to the others only if it is introduced with `--join`.
+    /// The election's outcome is uncertain because of these nodes. For each, either its Raft
+    /// configuration is unknown, or it would need `--join` to find the other nodes.
     Depends(BTreeSet<NodeId>),
     /// No voter can win, even if all are connected.
     Deadlocked,

@@ -55,12 +55,13 @@ impl Accounts {
         Some(EtcdLogin { token: token.to_owned(), user, credential, age_ms })
     }
 
-    /// Returns the number that a user's login tokens must contain to be valid. The number is not
-    /// secret. It changes with the password, and when authentication is enabled again, which
-    /// invalidates older tokens.
+    /// Returns the number that a user's login tokens must contain to be valid. It changes, and so
+    /// invalidates old tokens, when the password changes or authentication is enabled again. It is
+    /// not secret.
     ///
-    /// It is derived from the auth revision of those changes. Revisions can repeat after a restore,
-    /// so the password's salt is hashed in too.
+    /// The number is a hash of the password's salt and of the auth revision of the latest such
+    /// change. The revision alone would not do, because revisions can repeat after a restore from a
+    /// backup.
     pub(super) fn credential(&self, user: &EtcdUserAccount) -> Option<u64> {
         let (enabled_since, _) = self.switch.enabled.as_ref()?;
         Some(xxh3_64_with_seed(salt_of(user)?.as_bytes(), user.since.max(*enabled_since)))

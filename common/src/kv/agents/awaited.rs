@@ -18,8 +18,9 @@ use crate::time::millis;
 /// agent has not enrolled again.
 pub const SERVICE_HOLD: Duration = Duration::from_mins(30);
 
-/// The most service leases that a restore from a backup keeps alive for one agent. The limit keeps
-/// the agent's entry in a snapshot small. It is several times an agent's default limit on clients.
+/// The most leases of one agent's services that are kept alive after a restore from a backup. The
+/// limit keeps the agent's record in a snapshot small. It is several times the number of clients
+/// that an agent accepts by default.
 const HELD_LEASES_MAX: usize = 10_000;
 
 /// The record of an agent in a backup, which has no credentials.
@@ -56,16 +57,17 @@ impl AwaitedAgent {
         now.log_ms.saturating_sub(self.since_ms) < millis(SERVICE_HOLD)
     }
 
-    /// Whether to report that this agent has not enrolled again since the restore from a backup.
-    /// Even an expired agent is reported while its services are still listed, because they will
-    /// vanish unless the operator enrols it.
+    /// Whether to report this agent as missing, because it has not enrolled again since a restore
+    /// from a backup. It is reported until it expires, and beyond that while the restore keeps its
+    /// services listed. Those services will vanish unless the operator enrols the agent.
     fn is_reported(&self, now: Stamp) -> bool {
         let holds_services = !self.leases.is_empty() && self.is_within_hold(now);
         holds_services || !self.has_expired(now)
     }
 
-    /// Whether the cluster must still remember this agent from a restored backup: it has not
-    /// expired, or less than [`SERVICE_HOLD`] has passed since the restore.
+    /// Whether to keep the record of this agent, which has not enrolled again since a restore from
+    /// a backup. It is kept until the agent expires, but at least for [`SERVICE_HOLD`] after the
+    /// restore.
     pub(super) fn is_needed(&self, now: Stamp) -> bool {
         !self.has_expired(now) || self.is_within_hold(now)
     }
