@@ -38,7 +38,7 @@ pub enum Event {
         /// The write's sequence number among this node's writes.
         number: u64,
         key: Key,
-        /// The write's position in logical time.
+        /// The write's logical timestamp. Of two writes to a key, the later version wins.
         version: Version,
         deleted: bool,
     },
@@ -48,7 +48,7 @@ pub enum Event {
         /// The write's sequence number among the writes of `from`.
         number: u64,
         key: Key,
-        /// The write's position in logical time.
+        /// The write's logical timestamp. Of two writes to a key, the later version wins.
         version: Version,
         /// Whether the write was applied. If not, the key already had a later version.
         won: bool,
@@ -80,8 +80,9 @@ pub enum Event {
         won: usize,
         done: bool,
     },
-    /// In broadcast mode, this node has to request a peer's keys again. The peer's copy lacked
-    /// writes that were broadcast before this node connected, so this node would have missed them.
+    /// In broadcast mode, a peer offered a copy of its keys that is too old, so this node will
+    /// request it again. The copy lacked writes that were broadcast before this node connected,
+    /// which this node does not receive directly.
     DonorBehind {
         /// The peer whose copy of the keys lacked some writes.
         donor: NodeId,
@@ -98,7 +99,8 @@ pub enum Event {
         /// The number of this node's keys that the repair has changed.
         changed: u64,
     },
-    /// This node has learned of a new member, or of a change to a member, such as its address.
+    /// This node has learned of a new cluster member, or of a change to a member's details, such as
+    /// a new address.
     Member { id: NodeId, name: NodeName, address: String },
     /// Raft: the node starts a pre-vote, to ask whether it could win an election.
     BecomePreCandidate { term: u64 },
@@ -139,7 +141,8 @@ pub enum Event {
         voters: Vec<NodeId>,
         /// All members, voting or not.
         members: Vec<NodeId>,
-        /// The node that this configuration bans permanently. It need not have been a member.
+        /// The node that this membership change removes from the cluster and bans from rejoining,
+        /// if any. A node can be banned without having been a member.
         removed: Option<NodeId>,
     },
     /// Raft: the node has handled a leader's entries or heartbeat (AppendEntries).
@@ -152,8 +155,8 @@ pub enum Event {
         entries: usize,
         /// The leader's commit index.
         commit: u64,
-        /// The number of the leader's latest heartbeat round. The leader serves reads once a
-        /// majority has acknowledged a round that began after they arrived.
+        /// The number of the leader's latest round of heartbeats. Followers echo it, so that the
+        /// leader can confirm its leadership before it serves a read (ReadIndex).
         round: u64,
         outcome: Match,
     },
@@ -170,7 +173,8 @@ pub enum Event {
         /// The number of the heartbeat round that the follower acknowledges. The leader needs these
         /// acknowledgements to confirm its leadership before it serves reads.
         round: u64,
-        /// Whether the follower accepted the entries. A rejection is emitted only for traces.
+        /// Whether the follower accepted the leader's entries. Events with `false` are emitted only
+        /// while tracing is on.
         ok: bool,
         /// If `ok`, the last index at which the follower's log matches the leader's. Otherwise, the
         /// index after which the rejected entries were to be appended.
@@ -184,7 +188,8 @@ pub enum Event {
         /// The hash of the state at `index`.
         hash: u64,
     },
-    /// Raft: the leader starts a round that confirms its leadership for the waiting reads.
+    /// Raft: the leader starts a round of heartbeats to confirm that it still leads, before it
+    /// serves the waiting reads (ReadIndex).
     BeginRead {
         /// The round's number, counted from 1 in each term.
         round: u64,
@@ -237,8 +242,9 @@ pub enum Event {
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
-    /// A restarted node in broadcast mode can't raise its Lamport clock, because the wall clock
-    /// shows an implausible year.
+    /// Broadcast mode: the wall clock shows an implausible year. A restarted node normally advances
+    /// its Lamport clock to the wall clock, so that its new writes win over older ones. This node
+    /// could not do so.
     ImplausibleWallClock { unix_us: u64 },
     /// A detailed event of broadcast mode (Lab 1), only for traces.
     #[serde(untagged)]

@@ -58,7 +58,8 @@ pub trait Protocol: Sized {
     /// The daemon or simulator calls it before each [`Effects::commit`].
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>);
 
-    /// Returns when the driver must send the next [`Input::Tick`]; `None` if no timer is set.
+    /// Returns when the daemon or simulator must send the next [`Input::Tick`]; `None` if no timer
+    /// is set.
     fn deadline(&self) -> Option<Time>;
 }
 
@@ -102,7 +103,8 @@ pub struct Envelope<M> {
 /// An answer to a client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// The reply to a request. It is the last answer, except for a `watch` that has started.
+    /// The reply to a request. Nothing follows it, unless it confirms a `watch`, whose events then
+    /// follow.
     Reply(Header, Result<Reply, Failure>),
     /// A line of a watch's stream, which follows the watch's reply.
     Watch(WatchLine),
@@ -131,11 +133,11 @@ pub enum Task<S> {
     Verify(NodeId, PublicKey, String),
     /// Generate a new key pair, and store it beside the one in use. Answered by [`Input::KeyMade`].
     MakeKey,
-    /// Send this answer to a node that has asked to join the cluster. These tasks are issued in the
-    /// order in which the requests to join arrived.
+    /// Send the cluster's answer to a node that has asked to join. The answers come in the same
+    /// order as the requests to join.
     Receive(NodeId, Reception),
-    /// Release the write-ahead log's records of this kind up to this position. A snapshot covers
-    /// them, so they can be deleted.
+    /// Allow the write-ahead log to delete the records of one protocol (`Kind`: Raft or causal
+    /// mode) up to the given position, because a snapshot covers them.
     Release(Kind, u64),
     /// Stop the node, because it is no longer a member.
     Retire,
@@ -156,9 +158,11 @@ pub struct Change {
     pub actor: Option<Actor>,
 }
 
-/// What one or more steps ask the driver to do: save records, send messages, answer clients and run
-/// tasks. The driver gets them from [`Effects::commit`], except those that need not wait for the
-/// disk ([`Effects::take_early`]).
+/// The output of a protocol's steps: records to save, messages to send, answers to clients, and
+/// background tasks. The protocol does no I/O itself; the daemon or simulator carries these out.
+///
+/// [`Effects::commit`] saves the records, and then returns the rest. [`Effects::take_early`]
+/// returns the effects that need not wait for the disk.
 #[derive(Debug)]
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
@@ -167,13 +171,12 @@ pub struct Effects<P: Protocol> {
     messages: Vec<(DurabilityRequirement, Envelope<P::Message>)>,
     disconnects: Vec<(DurabilityRequirement, NodeId)>,
     answers: Vec<(RequestId, Answer)>,
-    /// For each item of `answers`, the state that must be on the disk before it is sent. This is a
-    /// separate list so that `answers`, which may hold many watch events, can be passed on without
-    /// copying.
+    /// `answer_needs[i]` is the state that must be on the disk before `answers[i]` is sent. The
+    /// lists are separate so that `answers`, which may be long, can be passed on without copying.
     answer_needs: Vec<DurabilityRequirement>,
     changes: Vec<Change>,
     events: Vec<Observed>,
-    /// The Lamport clock of the current step.
+    /// The Lamport clock with which newly recorded events are stamped.
     clock: u64,
     pub(crate) allowance: BatchLogSpaceBudget,
     /// The state that must be on the disk before newly added messages, answers and tasks may be
@@ -219,12 +222,12 @@ impl<P: Protocol> Effects<P> {
         &self.records
     }
 
-    /// Sends `message` without waiting for this node's disk sync, so the message must not promise
-    /// that anything unsynced is stored. This lets a leader and its followers sync in parallel
-    /// (Raft thesis §10.2.1).
+    /// Sends `message` without waiting for this node's disk sync. This lets a leader and its
+    /// followers sync in parallel (Raft thesis §10.2.1). The message must not claim that unsynced
+    /// data is stored.
     ///
-    /// The events recorded so far are released too, so that no trace shows the message's effect
-    /// before its cause.
+    /// The trace events recorded so far also go out at once. Otherwise a trace could show the
+    /// peer's reaction to the message before the events that caused it.
     pub fn send_early(&mut self, to: Recipients, message: P::Message) {
         self.release_early_events();
         self.early.messages.push(Envelope { to, message });
@@ -243,14 +246,15 @@ impl<P: Protocol> Effects<P> {
         result
     }
 
-    /// Lets all recorded events be delivered without waiting for the next disk sync. That includes
-    /// the events that report a completed sync, so call this only when a sync has just ended.
+    /// Lets all recorded trace and log events go out without waiting for the next disk sync. Call
+    /// this only right after a sync has completed: the events may include one that reports this
+    /// sync as done, which must not appear earlier.
     pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }
 
-    /// Lets the recorded events be delivered without waiting for the disk sync, except the events
-    /// that report that sync as completed.
+    /// Lets the recorded trace and log events go out without waiting for the disk sync. An event
+    /// that reports a sync as done is held back, because it is not true yet.
     fn release_early_events(&mut self) {
         let released = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
         self.early.events.extend(released);

@@ -178,19 +178,22 @@ pub struct Raft {
     configurations: Configurations,
     role: RaftRole,
     unsaved: UnsavedRaftChanges,
-    /// Whether syncs run in the background, while the node goes on handling inputs.
+    /// Whether the write-ahead log is synced in the background, so that the node keeps handling
+    /// inputs during an fsync.
     has_writer: bool,
     syncing: Option<RunningSync>,
     /// The term, vote and commit index in the last synced frame of the write-ahead log.
     saved: HardState,
     /// The index of the last entry that is synced to this node's disk.
     durable: Index,
-    /// The last committed entry that all members are known to have, not counting non-voters that
-    /// have long been down. Entries up to here may be dropped from memory.
+    /// The highest committed index that every member is known to have stored. No member needs the
+    /// entries up to here, so they may be dropped from memory. Non-voters that have been down for
+    /// long are not counted.
     stored_by_all: Index,
-    /// The connected peers, each with the election timeout that applies while that peer leads.
+    /// The connected peers. Each maps to the election timeout to use while that peer is the leader,
+    /// which is longer than the configured one if the peer's heartbeat interval is long.
     peers: BTreeMap<NodeId, Duration>,
-    /// The acknowledgement that this node still owes the leader.
+    /// The response to AppendEntries that this follower has yet to send to the leader, if any.
     acknowledgement: Option<PendingAppendAck>,
     /// The highest heartbeat round number that this node has received from the leader in the
     /// current term. Acknowledging it confirms the leadership, which the leader needs for reads.
@@ -207,11 +210,12 @@ pub struct Raft {
     leader_has_space: bool,
     /// The commit index that the leader has last reported.
     leader_commit: Index,
-    /// Whether this node is about to stop, and no longer has to wait for another member to replace
-    /// it as a voter. Such a node starts no election.
+    /// Whether this node is shutting down and free to go: it need not wait for a replacement voter,
+    /// or for its peers to confirm the shutdown. It then starts no elections.
     is_retiring: bool,
     leader_heard_at: Time,
-    /// The latest removed member that [`Self::take_removed`] has reported to the other protocols.
+    /// The most recently removed member, as of the last call of [`Self::take_removed`]. That method
+    /// compares against it to detect new removals.
     last_removed_reported: Option<NodeId>,
     feeding: ObserverReplicationState,
     relay: HeartbeatRelay,
@@ -228,8 +232,9 @@ enum RaftRole {
     Follower {
         leader: Option<NodeId>,
     },
-    /// A node that asks for pre-votes. If it was a candidate before, it keeps counting the
-    /// `real_votes` of that election, because a slow disk may delay a vote.
+    /// A node that asks for pre-votes. If it comes from an election that timed out, `real_votes`
+    /// holds the votes from that election. It keeps counting those, because a voter with a slow
+    /// disk may answer late.
     PreCandidate {
         votes: BTreeSet<NodeId>,
         real_votes: Option<BTreeSet<NodeId>>,
@@ -253,22 +258,23 @@ struct LeaderState {
     progress: BTreeMap<NodeId, FollowerProgress>,
     rounds: HeartbeatRounds,
     transfer: Option<LeaderTransfer>,
-    /// Whether the next `flush` must send the followers what the leader has delayed to save
-    /// messages: its commit index, and some entries.
+    /// Whether the next `flush` must send the followers all delayed updates. To save messages, the
+    /// leader briefly delays a new commit index, and the entries for its slower followers.
     must_send_held_back: bool,
     /// The result of the last comparison of each member's state hash with the leader's.
     state_comparisons: BTreeMap<NodeId, StateHashComparison>,
     since: Time,
-    /// When the disks of the leader and of a majority last had space for writes.
+    /// The last time that the cluster had disk space for writes, which needs space on the leader
+    /// and on a majority of the voters.
     had_space_at: Time,
     disk: LeaderDiskLatency,
     feeders: ObserverFeederAssignment,
     steering: Steering,
     /// Whether this leader has begun a leadership transfer because it is about to stop.
     has_handed_over: bool,
-    /// The earliest time at which this leader may start another leadership transfer that is not
-    /// urgent. Examples are a transfer to the preferred zone, and one that lets this node be
-    /// demoted.
+    /// The earliest time for this leader's next attempt at a leadership transfer that is not
+    /// urgent, such as one to the preferred zone, or one before its own demotion. This spaces out
+    /// the retries.
     next_transfer_at: Time,
 }
 
@@ -286,10 +292,11 @@ enum RaftTimer {
     /// No leader was heard for an election timeout.
     Election,
     Heartbeat,
-    /// It is time for the leader to send what it has delayed to save messages: its commit index,
-    /// and the entries for slower members.
+    /// The leader must now send its delayed updates. To save messages, it briefly delays a new
+    /// commit index, and the entries for its slower followers.
     HeldBack,
-    /// The minimum interval between two deliveries to observers has passed.
+    /// This node may send the next batch of committed entries to the non-voters that it replicates
+    /// to. The timer enforces a minimum interval between batches.
     Feed,
 }
 
@@ -381,16 +388,17 @@ pub(crate) enum SendTiming {
 }
 
 impl SendTiming {
-    /// Returns when to send a message that reports how much of the log is durable, just after a
-    /// save. A blocking save counts entries as durable before the disk sync happens, so the message
-    /// must then wait for the sync.
+    /// Returns when Raft may send a message that says how much of its log is durable. With a
+    /// `Blocking` save, entries are marked durable before the fsync has run, so the message must
+    /// wait for it. In the other modes they are marked only afterwards, so it can go at once.
     pub(crate) fn after_save(saving: FlushSaveMode) -> Self {
         if saving == FlushSaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
 }
 
-/// The longest heartbeat interval while stopping voters wait for their votes to move to other
-/// members. A move takes a few heartbeats, so a long interval would delay the stop.
+/// The cap on the leader's heartbeat interval while a voter delays its shutdown until another
+/// member has replaced it. The replacement takes a few heartbeats, so faster heartbeats shorten the
+/// shutdown.
 const HURRIED_HEARTBEAT: Duration = Duration::from_millis(40);
 
 impl Raft {
@@ -420,8 +428,9 @@ impl Raft {
         }
     }
 
-    /// Sets the heartbeat timer if this node needs it. A leader always does. Any other member needs
-    /// it only while its commit index is unsaved, because it saves the index when the timer fires.
+    /// Sets the heartbeat timer if this node needs it. The leader always does. Other members use
+    /// the timer only to save their commit index to the disk, so they set it only while that is
+    /// unsaved.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
             let is_hurried =
@@ -431,8 +440,9 @@ impl Raft {
             } else {
                 self.config.heartbeat_interval
             };
-            // While a stop waits for a vote to move, even the pending heartbeat must come earlier,
-            // because the leader needs a heartbeat to learn what the observers have stored.
+            // `set_by` also makes an already set timer fire earlier. That matters when a voter's
+            // shutdown waits for a replacement: the leader needs a heartbeat to learn how much of
+            // the log the candidates have stored.
             self.timers.set_by(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }
@@ -480,8 +490,9 @@ impl Raft {
         }
         if matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == peer) {
             self.role = RaftRole::Follower { leader: None };
-            // The leader's process has most likely ended, so campaign soon. If the leader is alive,
-            // the nodes that still hear from it refuse the pre-vote.
+            // The connection to the leader has closed, so its process has probably ended. Start an
+            // election soon, without waiting for the full timeout. If the leader is alive after
+            // all, the nodes that still hear from it refuse the pre-vote.
             let soon = self.random_duration(self.config.heartbeat_interval);
             self.timers.set(RaftTimer::Election, now + soon);
         }

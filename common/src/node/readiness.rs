@@ -16,8 +16,9 @@ use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
 use crate::time::{Time, millis};
 
-/// Whether a node can serve its existing clients, and whether it should get new ones. The two
-/// differ while the node is stalled or its disk hangs.
+/// Two readiness verdicts: whether a node serves the clients that it has, and whether it should get
+/// new ones. A node that is stalled, or whose disk hangs, may keep its clients but should get no
+/// more.
 pub(super) struct Readiness {
     /// Whether the node serves its existing clients. `status` reports this, and gateways rely on
     /// it.
@@ -90,8 +91,8 @@ impl Node {
     /// Checks whether raft mode is ready to serve; `Ok` and `Err` both carry a reason for the
     /// operator.
     ///
-    /// If no prefix is in raft mode, the node is ready even without a leader. Only changes of
-    /// members and modes then need a majority.
+    /// If no key prefix is in raft mode, the node is ready even without a leader. Reads and writes
+    /// of keys then don't use Raft; only changes of members and modes do.
     pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
         let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
             && raft_mode.knows_modes()

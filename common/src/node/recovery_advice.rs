@@ -15,17 +15,20 @@ use crate::ops::status::{PeerState, PeerStatus, Status};
 /// waiting rather than a recovery.
 const RECENT_CONTACT_MS: u64 = 10 * 60 * 1_000;
 
-/// The information that the daemon collects before it answers `explain`.
+/// The information that the daemon collects to answer an `explain` request, which diagnoses the
+/// cluster. `survey` holds what the other members said when this node queried them.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Findings {
     pub survey: Survey,
-    /// The command line of this daemon, without `--join`.
+    /// This daemon's command line without `--join`, so that `explain` can suggest how to restart
+    /// it.
     pub command: Option<String>,
-    /// Whether the daemon started so recently that members unknown to it may not have dialled it
-    /// yet.
+    /// Whether the daemon has only just started. Members that joined while it was down may not have
+    /// connected yet, so `explain` advises trying again before it suggests a recovery.
     pub has_just_started: bool,
-    /// Whether the `explain` request timed out before all members could answer this node's queries.
+    /// Whether this node stopped querying the other members before all could answer, because the
+    /// client's `explain` request reached its timeout.
     pub is_cut_short: bool,
     pub host: HostFacts,
 }
@@ -100,9 +103,10 @@ impl<'a> RecoveryAdvice<'a> {
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
 
-    /// Returns the advice of `explain`, taking into account members that refuse each other's
-    /// connections. That happens after a recovery has split the cluster, or if two members don't
-    /// know each other. The `usual` advice can't fix this, so it is replaced or extended.
+    /// Returns the advice that `explain` prints. That is `usual`, unless members refuse each
+    /// other's connections: then it is replaced or extended by advice on that problem. Members
+    /// refuse each other if `distdbd recover` has split the cluster, or if one has missed that the
+    /// other joined.
     pub(super) fn with_refusal_advice(
         &self,
         usual: Option<String>,
@@ -129,16 +133,19 @@ impl<'a> RecoveryAdvice<'a> {
         ))
     }
 
-    /// If this node and a running member don't know each other, returns advice with the command
-    /// that introduces them. A node that has a leader knows all members. So if `has_leader` is
-    /// true, unknown nodes that claim to be members are ignored.
+    /// Returns advice for two running members that can't connect, because one has missed that the
+    /// other joined. One of the two is this node. The advice gives the `--join` command that fixes
+    /// it.
+    ///
+    /// If this node `has_leader`, its member list is current, so it ignores unknown nodes that
+    /// claim to be members.
     fn introduction_advice(&self, has_leader: bool) -> Option<String> {
         let Findings { survey, command, .. } = self.findings;
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
         let is_apart =
             |member: &&Member| !self.is_linked(member.id) && is_shell_safe(&member.address);
-        // `strangers` lists the nodes that claimed to be members while this node did not know them.
-        // Skip those that it has since learned are members.
+        // Look for a node that claims to be a member, but is not in this node's member list.
+        // `strangers()` may be outdated, so check it against the current list.
         let is_unknown =
             |member: &&Member| self.own.members.iter().all(|known| known.id != member.id);
         let stranger = survey.strangers().filter(is_unknown).find(is_apart);
@@ -252,8 +259,9 @@ impl<'a> RecoveryAdvice<'a> {
         }
     }
 
-    /// Returns whether no leader can be elected: all running members have answered the queries of
-    /// `explain`, and their answers show that none can win an election.
+    /// Returns whether it is certain that the running members can't elect a leader. This needs
+    /// every running member's answer to this node's diagnostic query; if one is missing, returns
+    /// false.
     fn is_deadlocked(&self) -> bool {
         let answered = || self.findings.survey.knowledge().chain([&self.own]);
         let all: BTreeMap<_, _> =

@@ -17,7 +17,8 @@ pub enum ReplayError {
     /// The log can't be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A snapshot and the log do not belong together.
+    /// A snapshot on the disk does not match the write-ahead log, so the state can't be rebuilt
+    /// from them.
     #[error(transparent)]
     Recover(#[from] RecoverError),
 }
@@ -60,9 +61,11 @@ impl Node {
     }
 }
 
-/// Returns whether a restarting node must keep in memory the Raft entries that follow its snapshot.
-/// Other members may lack these entries, and the node does not know which. So it keeps them unless
-/// it has the disk space to write a new snapshot, which it could send instead.
+/// Returns whether a restarting node must keep in memory the Raft entries after its snapshot.
+///
+/// Another member may still need those entries to catch up. If they are dropped, this node has to
+/// write a new snapshot for that member instead. So they are kept if the disk has no space for a
+/// new snapshot.
 fn is_log_needed<D: Disk>(known: &Identity, storage: &Storage<D>) -> Result<bool, StorageError> {
     if known.broadcast.members.len() <= 1 {
         return Ok(false);

@@ -95,8 +95,8 @@ impl Node {
         status
     }
 
-    /// Returns this node's configured limits for history and quota. They apply to all members while
-    /// this node is the leader.
+    /// Returns this node's configured limits on the size of the key history and of the stored data.
+    /// While this node is the leader, its limits apply to the whole cluster.
     #[doc(hidden)]
     pub fn storage_limits(&self) -> StorageLimits {
         StorageLimits::from(&self.config.keeping)
@@ -162,8 +162,9 @@ impl Node {
         members
     }
 
-    /// Returns the answer to `members`. It is the older [`Reply::Members`], which released programs
-    /// expect, unless a member has a zone, client URLs or a one-way link.
+    /// Returns the answer to a `members` request. Uses the older format, [`Reply::Members`], where
+    /// possible, because released clients expect it. The newer format is needed if a member has a
+    /// zone, client URLs, or a connection that works in one direction only.
     pub fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
         let listed = self.members().members.into_iter().map(|member| {
@@ -199,9 +200,9 @@ impl Node {
         Some(self.raft()?.progress_of(member))
     }
 
-    /// Returns whether `member` counts as working, which normally means that it has caught up with
-    /// Raft's log. A member that is still catching up also counts if there is no leader, or if no
-    /// key can be in raft mode.
+    /// Returns whether status reports count `member` as working. It must be neither down nor
+    /// stalled, and must have caught up with the Raft log. Catching up is not required while there
+    /// is no leader, or if no keys are in raft mode. Always true in a cluster without Raft.
     pub(super) fn is_working(&self, member: NodeId) -> bool {
         self.raft_mode.as_ref().is_none_or(|raft_mode| match raft_mode.raft().progress_of(member) {
             MemberProgress::CaughtUp => true,
@@ -212,8 +213,8 @@ impl Node {
         })
     }
 
-    /// Returns the state of another member in a cluster with a log. A connected member is `Syncing`
-    /// while it is behind or still a learner, and `Up` otherwise.
+    /// Returns the state to report for the member `node`, in a cluster that runs Raft. A connected
+    /// member is `Syncing` while it is behind or still a learner, and `Up` otherwise.
     pub(super) fn peer_state(&self, raft_mode: &RaftMode, node: NodeId) -> PeerState {
         let is_behind = !self.is_working(node)
             || self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);

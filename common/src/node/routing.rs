@@ -123,8 +123,9 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
-        // Refuse a request that the cluster version does not support yet. Raft mode does this check
-        // itself, because the leader has the current version.
+        // In causal and broadcast mode, refuse a request that needs a newer cluster version. In
+        // raft mode that check is left to the leader, because this node's copy of the version may
+        // be outdated.
         let target = target.and_then(|mode| match mode {
             Mode::Raft => Ok(mode),
             Mode::Broadcast | Mode::Causal => {
@@ -216,11 +217,12 @@ impl Node {
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100))
     }
 
-    /// Checks whether `mode set` may switch `prefix` to the replication mode in `rule`.
+    /// Checks whether a `mode set` request may switch `prefix` to the replication mode in `rule`.
     ///
-    /// A switch must not hide existing keys. In causal and broadcast mode, any member may have keys
-    /// that the others lack. So all members must be connected, and each must confirm through the
-    /// Raft log that it has no such keys with the prefix. Raft mode checks its own keys.
+    /// Keys that exist in the old mode would become invisible, so the prefix must have none. In
+    /// causal and broadcast mode, any member may hold keys that the others lack. So all members
+    /// must be connected: each will have to confirm, through the Raft log, that it has none. Keys
+    /// in raft mode are not checked here; raft mode does that itself.
     fn check_mode_set(&self, prefix: &str, rule: Rule) -> Result<(), Failure> {
         self.check_raft()?;
         if prefix.is_empty() {
@@ -242,8 +244,8 @@ impl Node {
         if away.is_empty() { Ok(()) } else { Err(raft_mode::awaits(prefix, &away)) }
     }
 
-    /// Returns whether this node has causal or broadcast keys whose mode would change with that of
-    /// `prefix`.
+    /// Returns whether changing the replication mode of `prefix` would affect any key that this
+    /// node holds in causal or broadcast mode.
     fn has_local_keys(&self, prefix: &str) -> bool {
         let Some(modes) = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().modes) else {
             return false;
@@ -256,16 +258,17 @@ impl Node {
         })
     }
 
-    /// Answers a pending change of a prefix's replication mode, if it awaits this node's consent.
-    /// The answer says whether this node has keys that the change would hide.
+    /// Tells the cluster whether this node has keys under a prefix whose replication mode is about
+    /// to change. The change needs every member's answer, because it would make such keys
+    /// invisible. Does nothing unless a change awaits this node's answer.
     pub(super) fn answer_mode_change(&mut self, effects: &mut Effects<Self>) {
         let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {
             return;
         };
         let has_keys = self.has_local_keys(prefix);
-        // Report "no keys" only once causal mode's writes so far are on the disk. They may include
-        // the deletions that emptied the prefix, and a crash would bring those keys back.
+        // Before reporting that the prefix has no keys, wait until causal mode's writes are on the
+        // disk. If the keys were only just deleted, a crash could otherwise bring them back.
         let (position, durable) = self.causal.as_ref().map_or((0, 0), Causal::positions);
         let emptied = self.empty_mode_change.filter(|(change, _)| *change == index);
         self.empty_mode_change = (!has_keys).then(|| emptied.unwrap_or((index, position)));

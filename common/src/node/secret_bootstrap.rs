@@ -40,9 +40,11 @@ impl Node {
         }
     }
 
-    /// Proposes to register `secret`, a hash, as the secret with which nodes join the cluster. Does
-    /// nothing if the cluster already has a secret, or has removed this one before. Also does
-    /// nothing until the node is ready and the cluster version supports secrets.
+    /// Proposes that the cluster accept a shared secret from nodes that want to join. `secret` is
+    /// its hash. Does nothing if:
+    ///
+    /// - the cluster already accepts a secret, or has withdrawn this one;
+    /// - this node is not ready, or the cluster version does not support secrets.
     fn offer_secret(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
         let is_wanted = self.is_ready() && self.invitations().would_adopt(secret.id());
         if !is_wanted || self.cluster_version() < SECRETS_VERSION {
@@ -58,10 +60,11 @@ impl Node {
         }
     }
 
-    /// Refuses a node that uses the cluster secret to join under an existing member's name, until
-    /// that member has been absent for long enough. Otherwise two machines with the same name would
-    /// keep evicting each other. The member that the node contacts runs this check, and so does the
-    /// leader.
+    /// Checks whether a joining node may take the name of an existing member, and so replace it. A
+    /// node that joins with the cluster secret may do so only after that member has been absent for
+    /// `--replace-after`. Otherwise two machines with the same name would keep evicting each other.
+    ///
+    /// This runs on the member that the joining node contacts, and again on the leader.
     pub(super) fn check_name_takeover(
         &mut self,
         now: Time,

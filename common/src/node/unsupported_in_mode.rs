@@ -27,8 +27,9 @@ impl Node {
     /// Returns the mode that serves a put of `key`. Fails if that mode can't guarantee `acks`.
     pub(super) fn mode_to_put(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         let mode = match self.mode_of(key.as_str())? {
-            // `mode_to_write` fails while a change of the key's mode is pending. Causal mode does
-            // that check itself, later, because it may have to queue the request first.
+            // Skip `mode_to_write`, which refuses writes while the key's replication mode is being
+            // changed. Causal mode may queue a put, so it makes that check itself when the put
+            // runs.
             Mode::Causal => Mode::Causal,
             Mode::Raft | Mode::Broadcast => self.mode_to_write(key)?,
         };
@@ -125,9 +126,9 @@ impl Node {
         Err(self.mode_mismatch(message, USE_CAUSAL_HINT))
     }
 
-    /// Returns the replication mode that serves a `sync` request. A `sync` with a prefix, or a dry
-    /// run, needs causal mode. Any other `sync` goes to broadcast mode, unless the cluster has
-    /// prefixes in causal mode and none in broadcast mode.
+    /// Chooses the replication mode that serves a `sync` request. Only causal mode supports a
+    /// `prefix` or a `dry_run`. A plain `sync` goes to broadcast mode, except in a cluster that
+    /// uses causal mode and not broadcast mode.
     pub(super) fn mode_to_sync(
         &self,
         prefix: Option<&str>,
@@ -198,7 +199,8 @@ const ONLY_BROADCAST_HINT: &str = "this cluster was created in broadcast mode, a
                                    other; for this operation, create a cluster without --mode \
                                    broadcast";
 
-/// Refuses a `once` request outside raft mode, the only mode that can deduplicate writes.
+/// Refuses a request that must be applied at most once (`is_once`), unless `mode` is raft mode. The
+/// other modes can't recognize a retried write.
 pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     match mode {
         Mode::Broadcast | Mode::Causal if is_once => {
@@ -210,13 +212,13 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     }
 }
 
-/// Returns the keys and prefixes in `request` that must be in raft mode for it to be accepted. Key
-/// ranges are normally omitted, because a range operation just skips the keys in other modes. A
-/// scan of a single key is omitted for the same reason.
+/// Returns the keys and prefixes that `request` names, for the check that they are all in raft
+/// mode. A range, even a scan of just one key, is normally left out: it is not refused, but skips
+/// the keys in other modes.
 fn selections_needing_raft(request: &Request) -> Vec<Selection> {
-    // A `txn` on a key or prefix outside raft mode is refused. With a fence, the key or prefix
-    // arrives as a range, so check such ranges too. Otherwise adding a fence would turn the refusal
-    // into an empty result.
+    // A `txn` that has a fencing token represents its keys and prefixes as ranges. Count those
+    // ranges as keys and prefixes here. Otherwise a key outside raft mode would be silently
+    // skipped, although the same `txn` without the token is refused.
     let is_fenced = matches!(request, Request::TransactFenced(txn) if txn.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|KeyAccess { keys, action, .. }| {

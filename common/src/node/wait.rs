@@ -30,10 +30,12 @@ pub(super) struct ClientWaitConditions {
     all: WaitingRequests<ConditionWaiter>,
     /// The open `wait` requests, grouped by the condition that they wait for.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
-    /// The keys that clients `wait` for, and that have changed since they were last checked.
+    /// The keys to check again: each has changed since its last check, and a client's `wait`
+    /// request is waiting for it to exist.
     changed: BTreeSet<Key>,
-    /// The prefixes' modes and the readiness of broadcast mode, as of the last check of all keys
-    /// that clients `wait` for. If either changes, all those keys are checked again.
+    /// The state that decided which keys are visible, when the keys of all `wait` requests were
+    /// last checked. If that state changes, a key can appear without a write, so all are checked
+    /// again.
     checked_under: Option<KeyVisibilityInputs>,
 }
 
@@ -86,8 +88,9 @@ impl ClientWaitConditions {
         Some(request)
     }
 
-    /// Returns whether no open `wait` request needs checking. Requests that wait without a deadline
-    /// for the node to stop are ignored, because a gateway keeps one open all the time.
+    /// Returns whether there is no open `wait` request to check or to time out. A wait for this
+    /// node's shutdown does not count if it has no deadline: a gateway always keeps one open, so
+    /// the node would never be idle.
     fn is_idle(&self) -> bool {
         self.all.is_empty()
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
@@ -139,9 +142,9 @@ impl ClientWaitConditions {
         self.changed = self.keys().cloned().collect();
     }
 
-    /// Returns the conditions of open `wait` requests for which `holds` is true. Of the keys, only
-    /// those that have changed since the last call are tested. The caller removes the satisfied
-    /// requests.
+    /// Returns the conditions that clients wait for and that are now true, according to `holds`. A
+    /// key is tested only if it has changed since the last call. The caller must remove the
+    /// requests that wait for the returned conditions.
     fn take_satisfied(&mut self, holds: impl Fn(&Condition) -> bool) -> Vec<Condition> {
         let changed = std::mem::take(&mut self.changed).into_iter().map(Condition::Key);
         let mut all: Vec<_> = changed.filter(&holds).collect();
@@ -210,8 +213,9 @@ impl Node {
 
     fn condition_holds(&self, condition: &Condition) -> bool {
         match condition {
-            // Scripts expect a node that lacks few entries to be ready after `wait leader`. So a
-            // node that has just found its leader gets a moment to catch up before the wait ends.
+            // If this node has just found its leader and is still catching up, briefly delay the
+            // end of `wait leader`. Scripts use the node right afterwards, and expect it to be
+            // ready unless it was far behind.
             Condition::Leader => {
                 self.raft().is_some_and(|raft| raft.leader().is_some() && !raft.is_settling())
             }

@@ -16,9 +16,9 @@ use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
 
 impl Node {
-    /// Begins a watch. In raft mode, it may start at any revision that is still in the history, or
-    /// at a future one. Causal and broadcast mode keep no history, so a watch that resumes in these
-    /// modes first sends all existing keys.
+    /// Starts a watch. In raft mode, it may start from a future revision, or from any that is still
+    /// in the history. Causal and broadcast mode keep no history to replay. If a client asks them
+    /// for a start revision, the watch first sends the current state of its keys instead.
     pub(super) fn watch(
         &mut self,
         now: Time,
@@ -100,9 +100,9 @@ impl Node {
         )))
     }
 
-    /// Returns the replication modes that the keys of a watch's `selection` may be in. Raft mode,
-    /// if present, comes first. Each mode counts its own revisions, and the watch reports those of
-    /// the first mode.
+    /// Returns the replication modes that the watched key or prefix may have keys in, in the order
+    /// raft, causal, broadcast. The order matters: each mode has its own revision counter, and a
+    /// watch reports the revisions of the first mode in this list.
     fn modes_of_selection(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
         let (text, has_more) = match selection {
             Selection::Key(key) => (key.as_str(), false),
@@ -157,8 +157,8 @@ impl Node {
         }
     }
 
-    /// Returns the connections with a watch that still has changes to send. Omits connections whose
-    /// earlier answers still wait for the disk.
+    /// Returns the client connections that have a watch with a backlog of changes to send. Omits a
+    /// connection while earlier answers to it are held back for a disk sync.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
         let all = self.watches.catching_up().into_iter();
         let free = all
@@ -195,12 +195,14 @@ impl Node {
         }
     }
 
-    /// Updates the watches after a prefix has changed its replication mode. Each watch reports the
-    /// revisions of one mode. If that would now be another mode, the watch is ended, because it
-    /// would miss changes. Any other watch continues, and also covers the new modes of its keys.
+    /// Updates the open watches after a prefix has changed its replication mode.
     ///
-    /// `sent_up_to` is the revision up to which raft mode's changes had been sent to watches before
-    /// the change of mode was applied.
+    /// A watch may cover keys in several modes, but reports the revisions of only one, its main
+    /// mode. If its main mode has changed, the watch is ended, because it would miss changes.
+    /// Otherwise it continues, and also covers the new mode.
+    ///
+    /// `sent_up_to` is the last raft-mode revision that was sent to watches before the mode
+    /// changed.
     pub(super) fn update_watch_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
         let Some(raft_mode) = &self.raft_mode else { return };
         let digest = raft_mode.state().modes.digest();
@@ -218,8 +220,8 @@ impl Node {
             let message = "the watched keys have changed mode";
             let failure = Failure::new(ErrorCode::ModeMismatch, message);
             let failure = failure.with_hint("start a new watch");
-            // End the watch with a revision from which the client can start a new watch in raft
-            // mode without missing a change.
+            // Tell the client at which raft-mode revision this watch ended, so that it can start a
+            // new watch there without missing a change.
             let was_raft = watch.modes[0] == Mode::Raft;
             let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
             if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {

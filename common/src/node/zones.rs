@@ -39,8 +39,8 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
     let working = |zone: &ZoneStatus| zone.voters.iter().filter(works).count();
     let all = status.zones.iter().map(working).sum::<usize>();
     let needed = voters(status) / 2 + 1;
-    // `spare` is how many working voters may fail without losing the majority. Return `None` if
-    // there are no zones, or if the majority is already lost.
+    // `spare` is how many more voters may fail before the majority is lost. The subtraction fails
+    // if it is lost already, or if no zones are configured (`all` is then 0).
     let spare = all.checked_sub(needed)?;
     let counts = status.zones.iter().map(|zone| format!("{} in {}", working(zone), name(zone)));
     let counts = counts.collect::<Vec<_>>().join(", ");
@@ -54,8 +54,9 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
     Some(Fact { what: "zones".to_owned(), is, ok: critical.is_empty() })
 }
 
-/// Returns advice if the loss of one zone would stop writes. `impaired_spares` are the observers
-/// that could vote, but are passed over because of a slow disk or a missing link.
+/// Returns advice for the operator if the loss of one zone would stop writes. `impaired_spares` are
+/// the non-voters that are not promoted because their disk is slow, or because they can't reach
+/// some voter.
 pub(super) fn advice(status: &Status, impaired_spares: &[&NodeName]) -> Option<String> {
     fact(status).filter(|fact| !fact.ok)?;
     let most = status.zones.iter().map(|zone| zone.voters.len()).max()?;

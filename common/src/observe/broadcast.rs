@@ -11,8 +11,8 @@ use crate::observe::Event;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum BroadcastEvent {
-    /// In broadcast mode, this node has received a heartbeat that told it something new about the
-    /// peer `from`.
+    /// In broadcast mode, this node has received a heartbeat from the peer `from`. It is reported
+    /// only if the peer's state has changed, such as its latest write or its readiness.
     Hear {
         from: NodeId,
         /// The sequence number of the sender's latest write.
@@ -23,9 +23,9 @@ pub enum BroadcastEvent {
         /// A hash of the set of peers to which the sender is connected.
         mesh: u64,
     },
-    /// This node will miss some writes that the peer `from` has broadcast. That is harmless,
-    /// because the node does not serve clients yet. Before it does, it copies a peer's keys, and
-    /// that copy must include these writes.
+    /// In broadcast mode, a starting node has found that it missed `writes` writes of the peer
+    /// `from`. That is harmless: it will get them with the copy of a peer's keys that it fetches
+    /// before it serves clients.
     Skip {
         from: NodeId,
         /// How many of the peer's writes this node will not receive.
@@ -57,8 +57,8 @@ pub enum BroadcastEvent {
     },
     /// The node dropped its tombstones up to the Lamport clock value `through`.
     DropTombstones { through: u64 },
-    /// In an incremental repair of broadcast mode, this node has chosen the keys of the next chunk
-    /// to send to a peer. The `ServeSync` event for that chunk follows.
+    /// In broadcast mode, this node is sending a peer an incremental repair, and has chosen the
+    /// keys for the next chunk. A `ServeSync` event for that chunk follows.
     SelectRepairKeys {
         /// The keys that the chunk carries. Empty if the chunk carries only hashes.
         keys: Vec<Key>,

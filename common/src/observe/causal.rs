@@ -22,7 +22,8 @@ pub enum CausalEvent {
         key: Key,
         /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// Further details of the write, present only if the node is traced.
+        /// Further details of the write, such as the writes that it depends on. `None` unless
+        /// tracing is on.
         #[serde(skip_serializing_if = "Option::is_none")]
         made: Option<Box<Made>>,
     },
@@ -46,8 +47,8 @@ pub enum CausalEvent {
     },
     /// The transfer of a member's state to this node was abandoned.
     AbandonStateSync { donor: NodeId, reason: &'static str },
-    /// In causal mode, this node starts to serve clients without copying a peer's state first.
-    /// There is none to copy: all members are connected, and none of them serves yet.
+    /// In causal mode, this starting node begins to serve clients without first copying a peer's
+    /// state. No peer can supply one: all members are connected, and all are still starting too.
     ServeWithoutDonor,
     /// This node starts to transfer its state to a peer.
     GiveState {

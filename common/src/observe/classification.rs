@@ -3,8 +3,12 @@
 use crate::observe::Event;
 
 impl Event {
-    /// Returns the event's `lab` number in traces: 1 for broadcast mode and for the start, link and
-    /// member events that all modes share, 2 for causal mode, and 3 for the rest.
+    /// Returns the `lab` field of this event's trace line, which says what protocol the event
+    /// belongs to:
+    ///
+    /// - 1: broadcast mode, and the start, connection and member events of all modes;
+    /// - 2: causal mode;
+    /// - 3: Raft, and everything else.
     pub fn lab(&self) -> u32 {
         let is_of_broadcast = matches!(
             self,

@@ -40,8 +40,8 @@ pub enum RaftEvent {
         entries: Vec<Held>,
         /// The leader's commit index.
         commit: u64,
-        /// The number of the leader's latest read round, in which a majority confirms its
-        /// leadership.
+        /// The number of the leader's latest round of heartbeats. Followers echo it, so that the
+        /// leader can confirm its leadership before it serves a read (ReadIndex).
         round: u64,
     },
     /// The node answers a leader's entries.
@@ -77,7 +77,8 @@ pub enum RaftEvent {
         role: &'static str,
         /// The last entry of the node's log.
         last: EntryId,
-        /// The content of the last entry; `None` if only a snapshot covers it.
+        /// A summary of the last entry in the node's Raft log; `None` if that entry has been
+        /// compacted into a snapshot.
         holds: Option<Held>,
         /// The commit index, as far as this node knows it.
         commit: u64,
@@ -100,8 +101,8 @@ pub enum RaftEvent {
         /// The entry that precedes `entries`.
         prev: EntryId,
         entries: Vec<Held>,
-        /// The observer's new commit index. It falls short of the end of `entries` if the
-        /// observer's disk had no space for all of them.
+        /// The commit index of the receiving non-voter, after it has appended the relayed
+        /// `entries`. This is the index of the last of them, unless its disk had no space for all.
         last: u64,
     },
 }

@@ -13,7 +13,7 @@ pub enum Readiness {
     /// No member is ready, although all are connected, so there is no state to copy. This node has
     /// the lowest id, and therefore becomes ready first.
     Founded,
-    /// No ready member was found in time, so the node serves with its own state. See
-    /// [`crate::broadcast::doubt`].
+    /// No ready member was found in time to copy keys from. The node serves with the keys that it
+    /// has, and may lack some that an absent member holds. See [`crate::broadcast::doubt`].
     FoundedInDoubt,
 }

@@ -28,8 +28,8 @@ pub enum Kind {
     /// The confirmation that a snapshot has arrived and is on the disk: a
     /// [`crate::cluster::hello::Received`] in JSON.
     Received = 3,
-    /// The sender's Lamport clock for the messages that follow, in postcard. A [`LastBackup`] may
-    /// follow the clock; version 0.2.0 ignores it.
+    /// The sender's Lamport clock, encoded with postcard. It applies to the message frames after
+    /// this one. The payload may end with a [`LastBackup`], which release 0.2.0 ignores.
     Clock = 4,
     /// The answer to a node's request to join: a [`crate::cluster::joining::Decision`] in JSON.
     Decision = 5,
@@ -86,7 +86,8 @@ pub fn encode_clock(clock: u64, out: &mut Vec<u8>) {
     encode_stamp(clock, None, out);
 }
 
-/// Like [`encode_clock`], and adds the last backup that the sender knows of, if any.
+/// Appends a `Clock` frame with the sender's Lamport clock, as [`encode_clock`] does. The frame
+/// also carries `backup`, the cluster's most recent backup as far as the sender knows.
 pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
         let bytes = std::mem::take(out);
@@ -105,16 +106,17 @@ pub struct Pulse {
     /// The sender's clock in microseconds. Its origin is arbitrary, so only the sender can
     /// interpret it.
     pub sent_us: u64,
-    /// Lets the receiver compute the round-trip time. It holds the `sent_us` of the receiver's
-    /// latest pulse, and the microseconds that have passed since that pulse arrived.
+    /// An echo of the last pulse that came from the other side: that pulse's `sent_us`, and how
+    /// many microseconds ago it arrived here. The other side computes the round-trip time from the
+    /// two. `None` if there is no pulse to echo.
     pub echo_us: Option<(u64, u64)>,
     /// How long the sender's disk takes to sync.
     pub sync_ms: u64,
 }
 
-/// A `Clock` frame whose payload starts with these bytes carries a [`Pulse`] instead of a Lamport
-/// clock. The bytes encode the clock value 0, followed by an invalid varint. So an older node reads
-/// a harmless 0, and ignores the rest.
+/// The payload prefix that marks a `Clock` frame as a [`Pulse`] (a latency probe) rather than a
+/// Lamport clock. It is the clock value 0, followed by an invalid varint. So an older node that
+/// does not know pulses reads a harmless clock of 0, and ignores the rest.
 const PULSE_MARK: [u8; 12] = *b"\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
 
 /// Appends a `Clock` frame that carries a [`Pulse`].

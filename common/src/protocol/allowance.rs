@@ -9,13 +9,16 @@
 
 use crate::protocol::{Effects, Protocol};
 
-/// How many more bytes the node may add to its write-ahead log in the current batch of inputs. Disk
-/// space for the inputs themselves is reserved separately. This budget is for the further writes
-/// that they cause, such as those that delete a prefix.
+/// Limits how many more bytes the node may add to its write-ahead log while it handles one batch of
+/// inputs, so that it does not overfill the disk.
+///
+/// Only follow-up writes count, such as the many deletions that one request to delete a prefix
+/// causes. Space for the inputs themselves is reserved separately.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchLogSpaceBudget {
     left: usize,
-    /// The size in bytes of the largest write that did not fit into this batch; 0 if all did.
+    /// The size in bytes of the largest write that was refused for exceeding this budget; 0 if none
+    /// was.
     pub(crate) lacked: usize,
 }
 

@@ -6,8 +6,8 @@ use crate::ops::reply::{Header, Reply};
 use crate::ops::trust::Invited;
 use crate::protocol::RequestId;
 
-/// A successful request whose reply the daemon or simulator must build, because that needs secrets
-/// or threads, which the protocol core lacks.
+/// A request that has succeeded, but whose reply the daemon or simulator must build. An invitation
+/// token needs secrets, and a backup needs threads; the protocol core has neither.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Delegated {
@@ -20,7 +20,8 @@ pub struct Delegated {
 /// so that a driver that misses a new kind of reply fails to compile.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReplyFacts {
-    /// The invitation was stored at this index of the Raft log; 0 if there is no log.
+    /// An invitation to join the cluster was created. `index` is its position in the Raft log, or 0
+    /// if the cluster does not run Raft.
     Invited { invitation: InvitationId, index: u64 },
     /// The requested backup may start: the client has the permission, and this node's state is
     /// recent enough.

@@ -14,16 +14,19 @@ use crate::ops::reply::Reply;
 use crate::protocol::{Answer, Delegated, Effects, Outbox, Protocol, Recipients, RequestId};
 use crate::sizes::LISTS_MAX;
 
-/// The most messages, or answers, that may wait for one sync. Only a hanging disk reaches this
-/// limit. Further messages are dropped, as a broken link would drop them.
+/// The limit on the peer messages that are held back until one disk sync completes, and likewise on
+/// the answers to clients. Only a hanging disk reaches it. Further messages are then dropped, as on
+/// a broken connection, and watches whose events are held back are ended.
 const HELD_MAX: usize = 65_536;
 
-/// The maximum number of replies with key listings that may be held back for one disk sync. A disk
-/// that syncs within a second never reaches this limit.
+/// The most replies to list requests that may be held back until one disk sync completes. Further
+/// ones are replaced by an `Overloaded` error. A disk that syncs within a second never reaches this
+/// limit.
 const PAGES_MAX: usize = 2 * LISTS_MAX;
 
-/// Identifies a group of records that is being synced to the disk. The node creates it, and the
-/// driver returns it with [`crate::protocol::Input::Durable`] after the sync.
+/// Identifies a batch of write-ahead log records that are synced to the disk together (group
+/// commit). After the sync, the daemon or simulator passes it back to the node in
+/// [`crate::protocol::Input::Durable`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Group(pub(crate) u64);
 
@@ -33,13 +36,13 @@ pub struct Group(pub(crate) u64);
 pub(crate) enum DurabilityRequirement {
     #[default]
     Nothing,
-    /// The node's identity and its list of members.
+    /// The node's identity and its list of members must be on the disk first.
     Identity,
     Raft,
     Causal,
-    /// Both `Identity` and `Causal` must be on the disk, which covers what an answer can reveal to
-    /// a client. Raft's log need not be, because raft mode shows clients only what a majority has
-    /// stored.
+    /// All state that a client can see must be on the disk first: the node's identity, its member
+    /// list and causal mode's writes. The Raft log is not included, because clients see only
+    /// committed entries, which a majority has already stored.
     Visible,
 }
 
@@ -56,7 +59,9 @@ pub(crate) enum FlushSaveMode {
     Postponed,
 }
 
-/// Which disk sync an effect waits for: none (`Over`), the one in progress, or the one after it.
+/// The disk sync that must complete before a message, answer or task may be delivered. `Over` means
+/// that there is nothing to wait for, `Running` is the sync in progress, and `Next` the one after
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AwaitedSyncGroup {
     Over,
@@ -78,7 +83,8 @@ impl AwaitedSyncGroup {
 
 /// The effects that are held back until a disk sync completes.
 pub(crate) struct EffectsAwaitingSync<P: Protocol> {
-    /// One queue for each [`AwaitedSyncGroup`], indexed by that enum.
+    /// The queued effects, indexed by [`AwaitedSyncGroup`]: those that may be delivered now, those
+    /// that wait for the running disk sync, and those that wait for the next one.
     stages: [EffectQueue<P>; 3],
 }
 
@@ -87,7 +93,8 @@ struct EffectQueue<P: Protocol> {
     delegated: Vec<Delegated>,
     /// The client connections that have answers in this queue, waiting for a disk sync.
     connections: BTreeSet<u64>,
-    /// The requests whose answers in this queue are pages of keys.
+    /// The list requests whose replies are held in this queue. They are tracked to limit their
+    /// number to `PAGES_MAX`.
     pages: BTreeSet<RequestId>,
 }
 
@@ -112,9 +119,9 @@ impl<P: Protocol> Default for EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectsAwaitingSync<P> {
-    /// Queues the messages, answers and tasks in `effects` until the state that they depend on is
-    /// on the disk. `wait` says which disk sync that takes. Returns all effects that may be
-    /// delivered now.
+    /// Returns the messages, answers and tasks that may be delivered now, including earlier ones
+    /// whose disk sync has completed. Queues the rest of `effects`. For the state that an effect
+    /// depends on, `wait` returns the sync that makes it durable.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,
@@ -141,8 +148,9 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         std::mem::take(self.outbox(AwaitedSyncGroup::Over))
     }
 
-    /// Queues the replies that the daemon has to build until the state that they depend on is on
-    /// the disk. `wait` says which disk sync that takes. Returns those that may be built now.
+    /// Returns the replies that the daemon may now build and send (invitations and backups). Queues
+    /// the rest of `delegated` until a disk sync completes. For the state that a reply depends on,
+    /// `wait` returns the sync that makes it durable.
     pub(crate) fn pass_delegated(
         &mut self,
         delegated: Vec<(DurabilityRequirement, Delegated)>,
@@ -163,8 +171,9 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
         if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSyncGroup::Over) {
-            // Append the new answers to the earlier ones, reusing the larger of the two
-            // allocations. It may have space for thousands of watch events.
+            // No answer has to wait for the disk, so add them all to the outgoing list. Keep the
+            // `Vec` with the larger capacity, which may have grown to hold thousands of watch
+            // events.
             let earlier = &mut self.outbox(AwaitedSyncGroup::Over).answers;
             if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
@@ -198,8 +207,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
             .unwrap_or(AwaitedSyncGroup::Over)
     }
 
-    /// Call this when a sync starts: the effects that waited for the next sync now wait for this
-    /// one.
+    /// Call this when a disk sync starts. It moves the effects that were queued for the `Next` sync
+    /// to the queue of the `Running` one.
     pub(crate) fn begin(&mut self) {
         assert!(
             self.stages[AwaitedSyncGroup::Running as usize].connections.is_empty(),
@@ -220,7 +229,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         self.outbox(AwaitedSyncGroup::Over).append(released);
     }
 
-    /// Drops the held answers to `request`, whose client no longer reads them.
+    /// Drops the answers to `request` that are waiting for a disk sync, because its client no
+    /// longer reads them.
     pub(crate) fn abandon(&mut self, request: RequestId) {
         for stage in &mut self.stages {
             stage.delegated.retain(|reply| reply.request != request);
@@ -238,8 +248,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         }
     }
 
-    /// Drops the held messages and disconnects for `peer`. Call this when it has reconnected, since
-    /// they were meant for the previous link.
+    /// Drops the messages and disconnects for `peer` that are waiting for a disk sync. Call this
+    /// when the peer has reconnected, because they were meant for its previous connection.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         for EffectQueue { outbox, .. } in &mut self.stages {
             outbox.disconnects.retain(|other| *other != peer);

@@ -34,15 +34,18 @@ pub enum Input<M, S> {
     Request { id: RequestId, call: Call },
     /// The client of this request has given up or disconnected, so nobody reads its answers.
     Abandoned(RequestId),
-    /// This group of log records has been synced to the disk.
+    /// A background disk sync has completed: the batch of write-ahead log records with this id is
+    /// durable.
     Durable(Group),
     /// The free space on the disk has changed, or was measured again.
     Disk(FreeSpace),
     /// A Raft snapshot up to this log index has been written to the disk.
     SnapshotWritten(u64),
-    /// A snapshot of causal mode up to this position has been written to the disk.
+    /// A snapshot of causal mode's state has been written to the disk. The value is the last
+    /// write-ahead log position that it covers.
     CausalWritten(u64),
-    /// A snapshot of this kind could not be written, for lack of disk space.
+    /// Writing a snapshot has failed for lack of disk space. `Kind` says whether it was Raft's or
+    /// causal mode's.
     SnapshotLacking(Kind),
     /// A client's connection has room for more output, so its watches can send more events. The
     /// variant's name is kept for compatibility.
@@ -61,8 +64,8 @@ pub enum Input<M, S> {
     Newcomer(Box<Hello>, Option<Ticket>),
     /// A new key pair of this node has been generated and stored. This is its public key.
     KeyMade(PublicKey),
-    /// The answer to this node's request to join a cluster. Before passing it on, the daemon must
-    /// check that its sender is a member, unless the answer is a refusal.
+    /// The answer to this node's request to join a cluster. Unless it is a refusal, the daemon must
+    /// first have verified that it came from a member of that cluster.
     Reception(Reception),
     /// A member reports that this node was removed from the cluster.
     Removed,
@@ -72,10 +75,11 @@ pub enum Input<M, S> {
     Retire,
     /// The node stops now, so it must answer all waiting requests.
     Stop,
-    /// A peer has dialled this node although it still counts as connected. So its previous
-    /// connection may have ended unnoticed.
+    /// A peer is opening a new connection, although this node still has one to it. The old
+    /// connection may be dead, so the node probes it.
     Knocked(NodeId),
-    /// Progress in forming or joining a cluster by means of a shared cluster secret.
+    /// The next step for a node that was started with a shared cluster secret: create the cluster,
+    /// keep waiting, or register the secret with the cluster.
     #[doc(hidden)]
     Forming(Step),
     /// The node will stop soon, but still serves. It notifies its peers, and answers the clients
@@ -93,15 +97,16 @@ pub enum Input<M, S> {
     /// state.
     #[doc(hidden)]
     Enrol(Box<AgentEnrolRequest>),
-    /// The agent that the log entry at `index` enrolled has connected or disconnected.
+    /// An agent (a daemon that holds no keys) has connected to this node, or disconnected. The
+    /// agent is identified by `index`, the Raft log index of its registration.
     #[doc(hidden)]
     AgentLink { index: u64, is_up: bool },
-    /// Nothing listens at this member's address. So no agent (a daemon that holds no keys) can
-    /// still be connected to the member.
+    /// Nothing listens at this member's address, so its process is not running. It follows that any
+    /// agents (daemons that hold no keys) have lost their connections to that member.
     #[doc(hidden)]
     PortClosed(NodeId),
-    /// Continuous backups still need the changes after this revision; `None` if no backup is
-    /// connected.
+    /// Keep the history of changes after this revision, because a continuous backup has not fetched
+    /// them yet. `None` if no such backup is connected.
     #[doc(hidden)]
     KeepChangesAfter(Option<u64>),
     /// A peer has reported the last backup that it knows of.
@@ -110,8 +115,9 @@ pub enum Input<M, S> {
 }
 
 impl<M, S> Input<M, S> {
-    /// Converts this input so that a node can pass it to one of the protocols inside it, such as
-    /// Raft. Returns `None` for messages and snapshots, whose types differ between protocols.
+    /// Converts this input to the input type of a nested protocol, such as the Raft instance within
+    /// a node. Returns `None` for messages and received snapshots, whose types differ between
+    /// protocols.
     pub fn inward<N, T>(self) -> Option<Input<N, T>> {
         Some(match self {
             Self::Message { .. } | Self::SnapshotReceived(_) => return None,

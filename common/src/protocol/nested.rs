@@ -33,8 +33,8 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// Swaps the lists of answers and events with those of `inner`, the effects of a nested
-    /// protocol. Call this before and after that protocol's step. It then appends directly to these
-    /// lists, and nothing has to be copied.
+    /// protocol. One call lends the lists before the nested step, and a second call takes them
+    /// back. So the step appends to them directly, and nothing is copied.
     fn swap_shared_lists<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
         swap(&mut self.early.answers, &mut inner.early.answers);
         swap(&mut self.early.events, &mut inner.early.events);

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// Each connection may have this many waiting requests, even if the table is full.
+/// The number of waiting requests that each client connection is always allowed, even when the
+/// limit for all connections together is reached.
 const ALWAYS_WAITING: usize = 4;
 
 /// Waiting requests, ordered by connection and then by arrival. An index by deadline finds those

@@ -24,7 +24,9 @@ impl Raft {
         self.configurations.latest()
     }
 
-    /// The configuration at the start of the log and all later ones, each with the id of its entry.
+    /// Lists the membership configurations from the start of the in-memory log on, oldest first,
+    /// each with its entry id. The first is the one in force at the log's base, and has the base's
+    /// id.
     pub(crate) fn configuration_history(&self) -> Vec<(EntryId, RaftConfigMembers)> {
         let base = self.log.base();
         let later = self.configurations.between(base.index, self.log.last().index).into_iter();
@@ -116,9 +118,9 @@ impl Raft {
     pub fn lag_of(&self, member: NodeId) -> Option<u64> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
-        // An observer that gets its entries from another member reports its position only when the
-        // leader polls it. Assume that its lag is the same as at the last poll, unless it has left
-        // a poll unanswered.
+        // A non-voter that gets its entries from another member (`Fed`) does not acknowledge them
+        // to the leader, so its match index is stale. Use the lag that it reported when the leader
+        // last polled it, as long as it answers the polls.
         if progress.pace == ReplicationPace::Fed
             && !progress.feed.is_silent
             && self.is_connected(member)

@@ -11,21 +11,22 @@ use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
-/// The acknowledgement that this node still owes the leader of the current term.
+/// A response to AppendEntries that this follower has yet to send to the current leader, typically
+/// because the entries are not on its disk yet.
 #[derive(Debug)]
 pub(super) struct PendingAppendAck {
     leader: NodeId,
-    /// The follower's log matches the leader's up to here. The entries are acknowledged as they
-    /// become durable.
+    /// The index up to which this follower's log matches the leader's. It acknowledges the entries
+    /// up to here only as they reach its disk.
     matched: Index,
-    /// The index up to which this node last told the leader that its log is durable. Before the
-    /// first report, it is the durable index at the time when this struct was created.
+    /// The last durable index that this follower has reported to the leader. Comparing with it
+    /// shows whether there is progress to report. It starts at the follower's durable index.
     reported: Index,
     /// The rejection to send to the leader, if its last entries did not match this node's log.
     conflict: Option<Match>,
-    /// Whether to answer the leader even if no further entries have become durable. The leader
-    /// waits for an answer after a log mismatch, to confirm its leadership for reads, or as a sign
-    /// of life.
+    /// Whether to respond to the leader even if no more entries have reached the disk. Set when the
+    /// logs don't match, or when a new round of heartbeats arrives: the leader needs the response
+    /// to confirm reads, or to see that this follower is alive.
     is_urgent: bool,
     /// Whether the leader's last message had no entries.
     is_idle: bool,
@@ -101,8 +102,9 @@ impl Raft {
         if count > 0 {
             self.set_feeder(now, None, effects);
         }
-        // If another member relays committed entries to this node, the leader has those entries
-        // too. So report that the logs match at least up to this node's commit index.
+        // A non-voter may get its entries from another member (its feeder), and so be further along
+        // than this message shows. Committed entries are in the leader's log too, so report a match
+        // at least up to this node's commit index.
         let outcome = match outcome {
             Match::Up(index) if self.feeder().is_some() => Match::Up(index.max(self.commit_index)),
             Match::Up(_) | Match::Conflict { .. } => outcome,
@@ -124,9 +126,9 @@ impl Raft {
         entries
     }
 
-    /// Appends and commits the entries that this observer's feeder has sent ([rule
-    /// 9](crate::raft)). Like an append from the leader, this may raise the term and truncate the
-    /// log. Spec: TraceHandleFed.
+    /// On a non-voter, appends and commits the entries that another member has relayed in place of
+    /// the leader. Only committed entries are relayed ([rule 9](crate::raft)). As with
+    /// AppendEntries, this may raise the term and truncate the log. Spec: TraceHandleFed.
     pub(super) fn append_fed(
         &mut self,
         now: Time,
@@ -138,8 +140,8 @@ impl Raft {
             return FedOutcome::Ignored;
         }
         if fed.term > self.term {
-            // The relayed entries may replace entries from the leader of an earlier term. Adopt the
-            // sender's term, so that this node rejects that leader from now on.
+            // Adopt the sender's term, so that this node rejects leaders of earlier terms from now
+            // on. The relayed entries may overwrite entries that such a leader has sent.
             self.become_follower(now, fed.term, None, effects);
         }
         let traced = self.traced_fed(from, &fed);
@@ -156,9 +158,10 @@ impl Raft {
         }
     }
 
-    /// Appends the entries that follow `prev`, and returns how far the log matches the sender's. An
-    /// existing entry is removed only if it conflicts with a new one, so a late message loses
-    /// nothing (R6). `has_space` says whether the cluster has disk space for writes.
+    /// Appends the received `entries` after `prev`, and returns how far the log matches the
+    /// sender's. An existing entry is removed only if it conflicts with a new one, so a delayed
+    /// message can't delete newer entries (R6 in `spec/PROPERTIES.md`). `has_space` is the sender's
+    /// report on whether the cluster has disk space for writes.
     fn accept_entries(
         &mut self,
         prev: EntryId,
@@ -246,8 +249,8 @@ impl Raft {
         }
     }
 
-    /// Prepares the acknowledgement that the next flush sends to the leader. It replaces an unsent
-    /// one, but keeps the higher match index.
+    /// Prepares the response to AppendEntries that the next flush sends to the leader. If an
+    /// earlier response is still unsent, merges the two, keeping the higher match index.
     fn prepare_answer(&mut self, leader: NodeId, outcome: Match, is_urgent: bool, is_idle: bool) {
         let before = self.acknowledgement.take().filter(|before| before.leader == leader);
         let (matched, reported, was_urgent) = before

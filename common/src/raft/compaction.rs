@@ -24,31 +24,33 @@ const RETRY_HEARTBEATS: u32 = 5;
 /// The longest pause before a snapshot is sent again, in heartbeats.
 const RETRY_HEARTBEATS_MAX: u32 = 100;
 
-/// The pause after a failed snapshot transfer is at least this many times the transfer's duration.
-/// The receiver's disk may stay full for long, and other traffic needs the link.
+/// After a failed snapshot transfer, the retry waits at least this many times as long as the
+/// transfer took. The receiver's disk may stay full for a long time, and constant retries would
+/// take the bandwidth from other traffic.
 const RETRY_DURATION_FACTOR: u32 = 8;
 
-/// The most bytes of Raft entries that are copied to the end of the write-ahead log, so that its
-/// old segments can be deleted. Copying is cheaper than the alternative, a snapshot, which may be
-/// large.
+/// The limit on the bytes of Raft entries that are rewritten at the end of the write-ahead log. A
+/// few old entries can keep a whole segment from being deleted, and copying them is cheaper than a
+/// snapshot. Above this limit, a snapshot is taken instead.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
-/// The most entries that one batch drops from memory. Dropping so many takes about a millisecond.
+/// The most Raft log entries that one flush drops from memory. This keeps the pause short: freeing
+/// that many takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
-/// While a voter is absent, a node takes a snapshot once the log in memory has grown by the state's
-/// size divided by this number; see [`Raft::is_log_piling_up`]. A larger number saves memory, but
-/// writes more to the disk.
+/// While a voter is absent, the log entries kept for it pile up in memory. A node takes an early
+/// snapshot to free them once they reach `1 / PILED_UP_PARTS` of the state's size; see
+/// [`Raft::is_log_piling_up`]. A larger value saves memory, but writes more to the disk.
 const PILED_UP_PARTS: u64 = 3;
 
-/// Voters are divided into this many groups, called ranks, so that they take their snapshots at
-/// different times. Each rank above the lowest adds another tenth to its count of applied bytes,
-/// and so reaches the threshold for a snapshot earlier.
+/// The number of groups (ranks) into which the voters are divided, so that they don't all take
+/// snapshots at once. A voter of rank 2, for example, counts its log as 20 % larger than it is, and
+/// so reaches the snapshot threshold before rank 1 (10 %) and rank 0.
 const SNAPSHOT_RANKS: u64 = 4;
 
-/// An assumed disk speed, for estimating how long a snapshot takes to write. If a snapshot is due
-/// on all voters at once, they take turns, in groups called ranks. A voter waits this estimated
-/// time for each rank ahead of it, but at most [`RANK_DELAY_MAX`] per rank.
+/// The assumed disk speed, for estimating how long a snapshot takes to write. Voters stagger their
+/// snapshots in groups (ranks). A voter waits this estimated time for each group that goes before
+/// it, but at most [`RANK_DELAY_MAX`] per group.
 const WRITTEN_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
 const RANK_DELAY_MAX: Duration = Duration::from_secs(15);
 
@@ -60,22 +62,24 @@ pub(super) struct SnapshotTracker {
     pub(super) index: Index,
     /// The last entry in the snapshot that is being written.
     writing: Option<Index>,
-    /// The last applied entry at the time when the last attempt to write a snapshot ended.
+    /// The applied index at the moment when this node last finished writing a snapshot, or failed
+    /// to. The snapshot's age is measured by the entries applied since then.
     pub(super) finished_at: Index,
-    /// Log entries up to this index are covered by a snapshot. They are dropped from memory as soon
-    /// as no member needs them to catch up.
+    /// The index up to which the in-memory log is to be compacted; a snapshot covers these entries.
+    /// Dropping them is delayed while a member still needs them to catch up.
     cut: Index,
     /// The approximate size of the last snapshot taken, in bytes.
     pub(super) bytes: u64,
-    /// Whether to take a snapshot even though none is due.
+    /// Whether a snapshot has been requested ahead of the regular schedule, for example because a
+    /// member needs a newer one.
     is_wanted: bool,
     /// Since when a snapshot has been due, but delayed so that other voters take theirs first.
     due_since: Option<Time>,
     /// The size of the commands and configurations that were applied since the last snapshot.
     pub(super) applied_bytes: u64,
-    /// The number of snapshots that causal mode has written since Raft's last snapshot. Both share
-    /// the write-ahead log, so a high count suggests that only Raft's entries keep its old segments
-    /// from being deleted.
+    /// How many snapshots causal mode has written since Raft's last one. The two share a
+    /// write-ahead log, and a segment can be deleted only when neither needs it. A high count
+    /// suggests that Raft is the one that keeps old segments alive.
     passed: u32,
     sending: BTreeMap<NodeId, SnapshotTransfer>,
 }
@@ -83,7 +87,8 @@ pub(super) struct SnapshotTracker {
 /// The transfer of a snapshot to a member.
 #[derive(Debug, Clone, Copy)]
 enum SnapshotTransfer {
-    /// The transfer has been running since this time. The duration is the pause that preceded it.
+    /// The snapshot transfer has been running since the given `Time`. The `Duration` is the backoff
+    /// before this attempt, which doubles if it fails.
     Since(Time, Duration),
     /// The snapshot transfer has failed, and may be retried from the given `Time` on. The
     /// `Duration` is the current backoff, which doubles at the next failure.
@@ -108,8 +113,9 @@ impl SnapshotTracker {
         }
     }
 
-    /// Forgets the transfer to a member, because it has succeeded, or was most likely lost when the
-    /// member reconnected.
+    /// Forgets the snapshot transfer to the member `to`, including its retry backoff. Call this
+    /// when the transfer has succeeded, or when the member has reconnected, which most likely broke
+    /// it off.
     pub(super) fn forget(&mut self, to: NodeId) {
         self.sending.remove(&to);
     }
@@ -118,16 +124,17 @@ impl SnapshotTracker {
         self.sending.retain(|node, _| members.get(*node).is_some());
     }
 
-    /// Returns whether the newest snapshot covers all entries up to `base`, after which the log in
-    /// memory begins. If not, requests a new snapshot.
+    /// Returns whether the newest snapshot reaches `base`, the last index that was dropped from the
+    /// in-memory log. If not, the snapshot plus that log would leave a gap, so this requests a new
+    /// snapshot.
     pub(super) fn ensure_covers(&mut self, base: Index) -> bool {
         self.is_wanted |= self.index < base && self.writing.is_none();
         self.index >= base
     }
 
-    /// Returns the task that sends the newest snapshot to the member `to`. Returns `None` if a
-    /// transfer to it is running or has just failed. If the caller finds that snapshot outdated
-    /// (`is_old`), requests a new one instead and returns `None`.
+    /// Returns a task that sends the newest snapshot to the member `to`. Returns `None` if a
+    /// transfer to it is running, or is backing off after a failure. Also returns `None` if the
+    /// snapshot `is_old`; a new snapshot is then requested.
     pub(super) fn begin_sending(
         &mut self,
         now: Time,
@@ -163,8 +170,9 @@ impl SnapshotTracker {
 }
 
 impl Raft {
-    /// Begins a snapshot if one is due or needed. Returns the last applied entry and the
-    /// configuration at that entry, which the caller writes with the state.
+    /// Starts a snapshot if it is time for one, and otherwise returns `None`. Returns the id of the
+    /// last applied entry and the membership at that entry. The caller must write both into the
+    /// snapshot, along with the state.
     pub(crate) fn begin_snapshot(&mut self, now: Time) -> Option<(EntryId, Configuration)> {
         let index = self.last_applied;
         let every = self.config.snapshot_every;
@@ -198,16 +206,17 @@ impl Raft {
         Some((last, self.configurations.at(index).clone()))
     }
 
-    /// This node's rank among the voters, which staggers their snapshots. The higher the rank, the
-    /// earlier the node takes its snapshots.
+    /// Returns a number below `SNAPSHOT_RANKS`, derived from this node's position in the list of
+    /// voters. A node with a higher number takes its snapshots earlier, so that the voters don't
+    /// all write them at once.
     fn snapshot_rank(&self) -> u64 {
         let position = self.configuration().voters().position(|voter| voter == self.config.node);
         position.unwrap_or(0) as u64 % SNAPSHOT_RANKS
     }
 
-    /// How long this node delays a snapshot that is due, so that the voters ahead of it can write
-    /// theirs first. The delay is needed because compacting the key history makes a snapshot due on
-    /// all members at once, by shrinking the state.
+    /// How long this node postpones a regular snapshot, so that the voters write theirs one after
+    /// another. They could otherwise all start together: compacting the key history shrinks the
+    /// state on all members at once, and a smaller state lowers the threshold for a snapshot.
     fn snapshot_delay(&self) -> Duration {
         let ranks = SNAPSHOT_RANKS.min(self.configuration().voters().count() as u64);
         let earlier = ranks.saturating_sub(1 + self.snapshot_rank());
@@ -216,9 +225,10 @@ impl Raft {
         Duration::from_secs(if self.free_space == FreeSpace::Free { earlier * turn } else { 0 })
     }
 
-    /// Whether this node is the leader, and a connected member with a full disk lacks entries that
-    /// are larger in total than a new snapshot would be. The snapshot may still fit on that disk.
-    /// The leader sends it after dropping those entries from its own log.
+    /// On the leader: whether a connected member with a full disk is so far behind that a new
+    /// snapshot is smaller than the entries it lacks. The snapshot may fit on that disk although
+    /// the entries don't. The caller then drops those entries from the log, so that the snapshot is
+    /// sent instead.
     fn is_snapshot_smaller_than_lag(&self) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
@@ -230,14 +240,13 @@ impl Raft {
         })
     }
 
-    /// Whether a voter is absent, and the entries that this node keeps for it take so much memory
-    /// that an early snapshot should release them. Only applied entries that no snapshot covers yet
-    /// count. The threshold is a fraction of the state's size, but at least twice the log's usual
-    /// size in memory.
+    /// Whether to take an early snapshot to free memory, because the log entries kept for a
+    /// disconnected voter have piled up. Only applied entries that no snapshot covers count. They
+    /// must reach both a fraction of the state's size, and twice the log's usual size in memory.
     ///
-    /// Voters reach the threshold at different times, by their rank. But none waits for its turn,
-    /// because the log would keep growing meanwhile. Once all voters are connected, the rule no
-    /// longer applies, so it does not disturb the catch-up.
+    /// The threshold differs slightly between voters, which staggers their snapshots. The usual
+    /// further delay is skipped, because the log would keep growing. The result is false once all
+    /// voters are connected, so that no early snapshot disturbs their catching up.
     fn is_log_piling_up(&self) -> bool {
         let uncovered = self.log.bytes_behind(self.snapshots.index);
         let releasable = uncovered.saturating_sub(self.unapplied_bytes());
@@ -245,7 +254,8 @@ impl Raft {
         let bytes_min = (self.config.keeping.log_memory_bytes as u64).saturating_mul(2);
         let threshold = bytes_min.max(self.machine.bytes / PILED_UP_PARTS);
         let is_absent = |voter| voter != self.config.node && !self.is_connected(voter);
-        // Waiting until the last snapshot is old gives a slow disk a pause between two snapshots.
+        // `is_snapshot_old` requires that many entries were applied since the last snapshot was
+        // finished. So a slow disk does not write snapshots back to back.
         releasable + head_start >= threshold
             && self.is_snapshot_old()
             && self.configuration().voters().any(is_absent)
@@ -290,11 +300,12 @@ impl Raft {
         }
     }
 
-    /// Drops old log entries from memory without waiting for the next snapshot, which may not be
-    /// due until the log is as large as the state.
+    /// Drops old log entries from memory without waiting for the next snapshot, which may not come
+    /// until the log is as large as the state.
     ///
-    /// Every node keeps the entries that some member still lacks. It may become the leader, and may
-    /// then lack the disk space to write a snapshot for that member.
+    /// Even a follower keeps the entries that some member still lacks. If it became the leader
+    /// without them, it would have to write a snapshot for that member, and might lack the disk
+    /// space.
     pub(super) fn trim_log(&mut self) {
         let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
         let index = self.stored_by_all.min(saved).min(self.saved_commit()).min(self.last_applied);
@@ -313,8 +324,9 @@ impl Raft {
             let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
             let matched = awaited.map(|(_, progress)| progress.match_index());
             self.stored_by_all = matched.fold(self.commit_index, Index::min);
-            // Skip the observers that get their heartbeats relayed by another member: those
-            // heartbeats already carry `stored_by_all`.
+            // Send `stored_by_all` only to the members that get their heartbeats directly from the
+            // leader. The others get theirs relayed by another member, and those already carry the
+            // value.
             let is_direct = |progress: &FollowerProgress| {
                 progress.pace != ReplicationPace::Fed || !self.has_relay()
             };
@@ -329,16 +341,19 @@ impl Raft {
         }
     }
 
-    /// Counts a snapshot that causal mode has written. The count tells Raft when to release old
-    /// segments of the write-ahead log, which the two share.
+    /// Counts a snapshot that causal mode has written. Causal mode shares the write-ahead log with
+    /// Raft. After a few such snapshots, Raft may be the only one that still needs the log's old
+    /// segments, so it releases them.
     pub(super) fn on_causal_written(&mut self) {
         self.snapshots.passed += 1;
     }
 
-    /// Lets old segments of the write-ahead log be deleted when only Raft's entries still need
-    /// them; causal mode shares that log. If few entries follow Raft's snapshot, they are copied to
-    /// the end of the log, which works even without a majority to commit them. Otherwise a new
-    /// snapshot is requested.
+    /// Frees old segments of the write-ahead log, which Raft shares with causal mode, when only
+    /// Raft's entries keep them from being deleted.
+    ///
+    /// If Raft has few entries after its snapshot, it rewrites them at the end of the log. Unlike a
+    /// snapshot, that also works for uncommitted entries. If it has many, it requests a new
+    /// snapshot.
     pub(super) fn release_old_segments(&mut self, effects: &mut Effects) {
         if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
@@ -380,8 +395,9 @@ impl Raft {
                 self.configurations.append(Index(index), *later);
             }
         }
-        // The snapshot is on the disk, so the entries that it covers no longer need saving. Entries
-        // after it keep their status: those that were already saved must never go missing.
+        // Update `unsaved.from`, the first log index that still has to be written. Skip the entries
+        // that the snapshot covers, since it is on the disk. Never move it further back: entries
+        // that are already saved must not go missing.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
         self.limit_durable_to(end);
@@ -402,9 +418,9 @@ impl Raft {
             Some(_) => self.snapshots.forget(to),
             None => {
                 self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
-                // The transfer may have failed because the snapshot did not fit on the member's
-                // disk. Take a new one if the state has shrunk since. Also take one if the size of
-                // the existing snapshot is unknown (0), because this process did not write it.
+                // The snapshot may have been too large for the member's disk. So request a new one
+                // if the state has shrunk by more than an eighth since. Do the same if the
+                // snapshot's size is unknown (0), because this process did not write it.
                 let old = self.snapshots.bytes;
                 let new = self.machine.saved_bytes;
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;

@@ -20,7 +20,7 @@ pub enum CausalDetail {
     Recover {
         /// The write-ahead log position of causal mode's last change.
         position: u64,
-        /// The writes that the node has seen.
+        /// The vector clock of all writes that the node has seen, as recovered from its disk.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
@@ -29,7 +29,8 @@ pub enum CausalDetail {
         behind: Vec<Dot>,
         /// All keys, with their versions.
         held: KeyDots,
-        /// The changes that were replayed from causal mode's last record in the write-ahead log.
+        /// The changes in the last causal-mode record of the write-ahead log, which the node
+        /// replayed at startup.
         last: Vec<Redone>,
     },
     /// The members of the cluster, as far as this node knows.
@@ -37,7 +38,8 @@ pub enum CausalDetail {
     /// A client has read a key.
     SessionRead {
         key: Key,
-        /// The writes that the client had seen before this read.
+        /// The causal context that the client sent with its read: the writes that it had already
+        /// seen. `None` if it sent none.
         context: Option<Context>,
         /// The ids of the key's versions that the read returns to the client.
         dots: Vec<Dot>,
@@ -48,7 +50,7 @@ pub enum CausalDetail {
         /// A vector clock that covers all writes that `peer` has acknowledged so far.
         clock: VectorClock,
     },
-    /// The reply to a client's write, with the members that have the write.
+    /// This node replies to a client's write. `dot` is the id of that write.
     Answer {
         dot: Dot,
         /// The number of members that must have the write before the client gets its reply.
@@ -75,7 +77,7 @@ pub enum CausalDetail {
     StageState {
         donor: NodeId,
         session: u64,
-        /// The writes that the donor has seen.
+        /// The vector clock of the state being copied: all writes that its sender has seen.
         clock: VectorClock,
         lamport: u64,
     },
@@ -93,7 +95,7 @@ pub enum CausalDetail {
     CausalState {
         /// The write-ahead log position of causal mode's last change.
         position: u64,
-        /// The writes that the node has seen.
+        /// This node's vector clock, which covers all writes that it has seen.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
@@ -114,8 +116,8 @@ pub enum CausalDetail {
         /// The write-ahead log position of the last change in this record.
         position: u64,
     },
-    /// The state that the next `CausalState` event reports includes changes that are not on the
-    /// disk yet.
+    /// A marker before a `CausalState` event: the state in that event includes changes that are not
+    /// on the disk yet.
     Unsynced,
     /// The node answers a client's read without waiting for a disk sync. The preceding
     /// `SessionRead` event describes the read.
@@ -126,8 +128,9 @@ pub enum CausalDetail {
     /// The node replies to a client's write without waiting for another disk sync. The preceding
     /// `Answer` event describes the reply.
     AnswerDurable {
-        /// The causal context (the writes seen so far) that the reply carries. If the client sent a
-        /// context, the reply normally carries that one instead, with this write added.
+        /// The vector clock of the writes that are on this node's disk. The reply gives it to the
+        /// client as its causal context. But a client that sent a context normally gets that one
+        /// back, with the new write added.
         clock: VectorClock,
     },
 }
@@ -135,15 +138,16 @@ pub enum CausalDetail {
 /// The details of a client's write that only a trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Made {
-    /// The writes that must be applied before this one: those that the writing node has seen since
-    /// its previous write.
+    /// The ids of the writes that this write depends on, which every node must apply first. Lists
+    /// only those that the writing node has seen since its own previous write.
     pub past: Vec<Dot>,
     pub lamport: u64,
     /// Whether the write is a deletion, which adds no version.
     pub deleted: bool,
     /// How the write chose which existing versions of its key to replace.
     pub basis: Basis,
-    /// The writes that the client had seen.
+    /// The causal context that the client sent with the write: the writes that it had already seen.
+    /// `None` if it sent none.
     pub context: Option<Context>,
     /// The client's request id.
     pub tag: Option<String>,
@@ -157,8 +161,8 @@ pub enum Basis {
     All,
     /// The write replaces the versions of the key that the client has seen.
     Context,
-    /// The write updates a counter, and replaces only the version that holds the sum of this node's
-    /// own increments.
+    /// The write increments a counter. A counter has one version per node, with that node's
+    /// subtotal, and the write replaces only this node's version.
     Share,
     /// The write replaces only some versions of the key. For example, a set stores each element as
     /// a version, so removing an element replaces only the versions with that value.
@@ -173,7 +177,8 @@ pub enum Arrival {
     Own,
     /// The write came from this peer, and was applied at once.
     From(NodeId),
-    /// From a peer, after it was held back for the writes that it depends on.
+    /// The write came from a peer, and was held back until the writes that it depends on had
+    /// arrived.
     Waited,
 }
 
@@ -187,8 +192,8 @@ pub enum Redone {
         key: Key,
         /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// The writes that must be applied before this one: those that the writing node had seen
-        /// since its previous write.
+        /// The ids of the writes that this write depends on, which every node must apply first.
+        /// Lists only those that the writing node had seen since its own previous write.
         past: Vec<Dot>,
         lamport: u64,
         /// Whether the write is a deletion, which adds no version.

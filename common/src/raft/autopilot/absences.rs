@@ -23,13 +23,14 @@ use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
 use crate::time::Time;
 
-/// The leader regularly tells the voters how long each absent member has been away. A voter's copy
-/// of these times expires if the leader keeps leading for this many election timeouts without
-/// sending them again.
+/// How many election timeouts a voter's copy of the absence times stays valid while there is a
+/// leader. These times say how long each absent member has been away. The leader resends them once
+/// per election timeout, so a much older copy is obsolete.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// A voter's copy of how long each absent member has been away expires after this many election
-/// timeouts without a leader. The voter may have been cut off while those members returned.
+/// How many election timeouts a voter's copy of the absence times (how long each absent member has
+/// been away) stays valid without a leader. It must expire, because the voter may have been cut off
+/// while those members returned.
 const LEADERLESS_TIMEOUTS: u32 = 60;
 
 /// How long each absent member has been away, which decides when it loses its vote or is removed.
@@ -41,8 +42,8 @@ pub(in crate::raft) struct AbsenceClocks {
     clocks: BTreeMap<NodeId, MemberAbsence>,
     updated_at: Time,
     sent_at: Time,
-    /// Whether the voters' copies of the absence times may still list a member. If so, the leader
-    /// sends its list even when it is empty, to clear those copies.
+    /// Whether the voters may still hold a non-empty list of absent members. If so, the leader must
+    /// send its own list even when that is empty, so that they clear theirs.
     has_copies: bool,
 }
 
@@ -55,14 +56,15 @@ pub(in crate::raft) struct AbsentMember {
     pub(in crate::raft) last_working_at: Time,
 }
 
-/// How long an absent voter keeps its vote.
+/// The grace periods for which a voter may be absent before another member may replace it as a
+/// voter.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::raft) struct SeatTimes {
     /// How long an absent voter normally keeps its vote: `--seat-after`, but at least one election
     /// timeout.
     pub(in crate::raft) usual: Duration,
-    /// The grace period of a voter that has stopped cleanly, or keeps failing. After this time it
-    /// may be replaced, but only by an observer that ranks higher in the choice of voters.
+    /// The shorter grace period, for a voter that has shut down cleanly or keeps failing. After it,
+    /// the voter is replaced if a better non-voter is available.
     pub(in crate::raft) short: Duration,
 }
 
@@ -113,8 +115,9 @@ impl AbsenceClocks {
         }
     }
 
-    /// Returns how long each absent member has been away, so that a new leader can continue
-    /// counting from there. If this node's copy of these times is too old, it is dropped first.
+    /// Returns how long each absent member has been away, as last measured by the previous leader,
+    /// so that the new leader can continue counting. Returns nothing if this node's copy of these
+    /// times has expired.
     pub(in crate::raft) fn on_new_leader(
         &mut self,
         now: Time,
@@ -187,9 +190,9 @@ impl AbsenceClocks {
         (had_copies || self.has_copies).then_some(listed)
     }
 
-    /// Returns the members' absence times, for sending to other nodes. Omits connected members
-    /// whose absence is shorter than an election timeout, because to a new leader all members look
-    /// briefly absent.
+    /// Returns how long each absent member has been away, for sending to other nodes. Omits a
+    /// member that is connected and has counted as absent for less than an election timeout. Right
+    /// after an election, that is true of healthy members too, until they answer the new leader.
     fn listed(&self) -> Vec<(NodeId, MemberAbsence)> {
         let all = self.clocks.iter().map(|(node, absence)| (*node, *absence));
         all.filter(|(_, absence)| !absence.down.is_zero() || absence.idle >= self.timeout).collect()

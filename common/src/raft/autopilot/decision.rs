@@ -25,8 +25,8 @@ pub(in crate::raft) struct Decision<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::raft) enum Step {
-    /// Have the members store a recent log entry before the voters are changed. This proves that
-    /// their disks work: an idle disk may hang unnoticed.
+    /// Test the members' disks before changing the voters, by having them store a recent log entry.
+    /// A disk can hang unnoticed while nothing is written to it.
     Trial,
     Promote(NodeId),
     Demote(NodeId),
@@ -39,9 +39,11 @@ pub(in crate::raft) enum Step {
 /// member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Pending<'a> {
-    /// A change of the voters is not committed yet, or there are more voters than configured.
+    /// A change of the voters is in progress: it is not committed yet, or a surplus voter has yet
+    /// to be demoted.
     Moving,
-    /// A voter's place is kept free for the node that will replace the member with this name.
+    /// The voter with this name was removed so that a new node can replace it. The cluster stays
+    /// one voter short until that node is promoted.
     Reserved(&'a NodeName),
     /// This observer should become a voter, but has not been promoted yet.
     ToMove(&'a NodeName),
@@ -84,9 +86,11 @@ pub(in crate::raft) fn successors_in_time<'f, 'a>(
     wanted_voters(facts, facts.seats, Basis::Future).into_iter().filter(|member| !member.votes())
 }
 
-/// Whether the voters that are shutting down must be replaced first. That is so if they would leave
-/// no majority of healthy voters, and changing the voters can keep a majority running (autopilot
-/// rule 2).
+/// Whether the voters that are shutting down must wait until other members have replaced them
+/// (autopilot rule 2). True if both of these hold:
+///
+/// - A majority of the voters is up, but no healthy majority would remain after the shutdowns.
+/// - With a different set of voters, a majority would keep running.
 fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     let is_sound =
         |voter: &MemberStatus<'_>| claim(facts, voter, Basis::Present) <= Claim::Outgoing;
@@ -102,14 +106,18 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     is_move && is_majority(wanted.into_iter(), |member| member.condition < Condition::Stopping)
 }
 
-/// After a demotion has left the cluster a voter short, returns the observer to promote if no
-/// healthy one is available (autopilot rule 5). It prefers the planned successor, and then the
-/// demoted voter, even if they are unhealthy. Returns `None` if no voter is missing, if there is no
-/// observer, or if no majority would be up after the promotion.
+/// Picks the non-voter to promote as a last resort, when a voter was demoted and no healthy
+/// replacement is available (autopilot rule 5). In order of preference:
 ///
-/// `is_urgent` is the result of [`must_replace_stopping`]: a voter is stopping, and the majority
-/// will then need the new voter. In that case, a candidate that has stored the demotion comes
-/// first, because a successor that has not stored it may hang.
+/// 1. If `is_urgent`, a candidate that has stored the demotion's log entry, which proves that its
+///    disk does not hang. `is_urgent` means that a voter is shutting down, so the majority will
+///    depend on the new one ([`must_replace_stopping`]).
+/// 2. The successor that was planned at the demotion, even if it is unhealthy.
+/// 3. The demoted voter itself, even if it is unhealthy.
+/// 4. Any other non-voter that may be promoted.
+///
+/// Returns `None` if no voter is missing, if nobody can be promoted, or if no majority would be up
+/// after the promotion.
 fn fallback_for_vacancy<'f, 'a>(
     facts: &'f Facts<'a>,
     is_urgent: bool,
@@ -126,9 +134,9 @@ fn fallback_for_vacancy<'f, 'a>(
     is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
 
-/// Returns the step that replaces a voter which was already demoted (autopilot rule 5). It promotes
-/// `best`, the highest-ranked observer, if that is healthy and a majority would work with it; a
-/// test of the disks may come first. Otherwise it promotes `fallback`.
+/// Returns the next step to replace a voter that was already demoted (autopilot rule 5). `best` is
+/// the top-ranked non-voter. If it is healthy and a majority would be up with it, the step promotes
+/// it, or first tests the disks. Otherwise the step promotes `fallback`.
 fn fill_vacancy(
     facts: &Facts<'_>,
     fallback: &MemberStatus<'_>,
@@ -138,14 +146,16 @@ fn fill_vacancy(
     sound.and_then(|sound| promote(facts, sound)).unwrap_or(Step::Promote(fallback.node))
 }
 
-/// Returns how many voters' places are kept free for new nodes that replace a removed voter of the
-/// same name (autopilot rule 6).
+/// Returns how many voter positions must stay unfilled for now. When a voter is removed so that a
+/// new node with the same name can replace it, its position is reserved for that node (autopilot
+/// rule 6).
 fn reserved_seats(facts: &Facts<'_>) -> usize {
     facts.reserved.len().min(facts.seats.saturating_sub(facts.voters().count()))
 }
 
-/// Returns the next step to demote a surplus voter, or to make the observer `successor` a voter
-/// (autopilot rule 3). `reserved` is the number of voters' places that must stay free.
+/// Returns the next step towards the wanted set of voters (autopilot rule 3): it demotes a surplus
+/// voter, or works towards promoting the non-voter `successor`. `reserved` is how many voter
+/// positions must stay unfilled, because they are kept for other nodes.
 fn move_vote(
     facts: &Facts<'_>,
     basis: Basis,
@@ -161,15 +171,17 @@ fn move_vote(
         return promote(facts, successor);
     }
     if let Some(down) = worst_voter(facts, basis).filter(|voter| !voter.works()) {
-        // Demote the voter that is down before promoting its successor, and wait if the demotion
-        // can't commit. In the other order, a stop of the successor would leave two voters down.
+        // Demote the voter that is down first, and promote its successor afterwards. If the
+        // successor were promoted first and then failed, two voters would be down at once. Wait
+        // unless a majority of the other voters will stay up to commit the demotion.
         let stays =
             |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
         let can_commit = is_majority(without(facts, down), stays);
         return demote(facts, down, Some(successor)).filter(|_| can_commit);
     }
-    // Replacing a working voter starts with the promotion, which adds a voter for a while. Wait if
-    // a voter's place is reserved for another node, because that place would then look taken.
+    // To replace a working voter, promote its successor first and demote it afterwards. But wait
+    // while a voter position is reserved for another node: the extra voter would seem to fill that
+    // position.
     if reserved > 0 { None } else { promote(facts, successor) }
 }
 
@@ -206,17 +218,20 @@ fn demote(
     after_trial(facts, without(facts, voter), successor, Step::Demote(voter.node))
 }
 
-/// Returns `step`, a promotion or demotion, once the disks have passed a test: `successor` and a
-/// majority of the `next` voters must have stored a recent log entry (autopilot rule 4). Until
-/// then, returns [`Step::Trial`] to run the test, or `None` if the change can't succeed now.
+/// Holds back `step`, a promotion or demotion, until the disks are known to work (autopilot rule
+/// 4). `successor` and a majority of `next`, the voters after the step, must have stored a recent
+/// log entry.
+///
+/// Returns `step` if they have, and otherwise [`Step::Trial`], which runs that test. Returns `None`
+/// if the change can't succeed now.
 fn after_trial<'f, 'a: 'f>(
     facts: &Facts<'_>,
     next: impl Iterator<Item = &'f MemberStatus<'a>> + Clone,
     successor: Option<&MemberStatus<'_>>,
     step: Step,
 ) -> Option<Step> {
-    // If the leader's disk is full, don't bring in a new voter. The disk's reserve is enough to
-    // finish a change of the voters, but not to begin one.
+    // Don't begin to bring in a new voter while the leader's disk is full. The disk's emergency
+    // reserve is only enough to finish a change of the voters that is already under way.
     let is_leader_full = facts.leader().is_some_and(|leader| leader.condition == Condition::Full);
     if is_leader_full && successor.is_some() {
         return None;
@@ -228,7 +243,8 @@ fn after_trial<'f, 'a: 'f>(
     is_majority(next, MemberStatus::works).then_some(Step::Trial)
 }
 
-/// Removes the non-voters that have been down for their `--forget-after` (rule 7).
+/// Returns a step that removes from the cluster the non-voters that have been down for longer than
+/// their `--forget-after` setting (autopilot rule 7). `None` if there are none.
 fn remove_absent(facts: &Facts<'_>) -> Option<Step> {
     let due = facts.members.iter().filter(|member| !member.votes() && member.grace == Grace::Over);
     let due: Vec<_> = due.map(|member| member.node).collect();

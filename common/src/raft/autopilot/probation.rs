@@ -24,9 +24,9 @@ use crate::time::Time;
 pub(in crate::raft) const PROBATION_TIMEOUTS_MIN: u32 = 5;
 const PROBATION_TIMEOUTS_MAX: u32 = 60;
 
-/// A member that has failed ranks low in the choice of voters for a while: its probation. Its
-/// failures are remembered for this many election timeouts after that. A new failure in that time
-/// adds to the count.
+/// How many election timeouts a member's failures are remembered after its probation has ended.
+/// Probation is the time after a failure in which other members are preferred as voters. Another
+/// failure while they are remembered leads to a longer probation.
 const REMEMBERED_TIMEOUTS: u32 = 60;
 
 /// The limit on a member's count of recent failures. At this count, its probation (the time for
@@ -40,8 +40,8 @@ pub(in crate::raft) struct Probations {
     /// The election timeout.
     timeout: Duration,
     members: BTreeMap<NodeId, MemberHistory>,
-    /// The last time that this node lost a peer connection while it seemed to be cut off itself.
-    /// Connections lost up to then don't count as failures of the peers.
+    /// When this node last lost a peer connection while it seemed to be isolated itself. A
+    /// connection that was lost at or before this time does not count as a failure of the peer.
     cut_off_at: Time,
 }
 
@@ -52,9 +52,9 @@ struct MemberHistory {
     unlinked_at: Option<Time>,
     incarnation: Option<Incarnation>,
     failures: Option<Failures>,
-    /// When the connection to the member was lost, if the member then restarted without having
-    /// announced a clean stop. Cleared when the member reports its uptime, which decides whether
-    /// this counts as a failure.
+    /// When the member seems to have crashed: the time its connection was lost, before it restarted
+    /// without having announced a shutdown. Kept only until the member reports its uptime. The
+    /// crash counts as a failure if that uptime is short.
     crashed_at: Option<Time>,
 }
 
@@ -64,8 +64,8 @@ struct MemberHistory {
 #[derive(Debug, Clone, Copy)]
 struct Failures {
     count: u32,
-    /// How long before `noted_at` the member last failed. This is not stored as a `Time`, because
-    /// the failure may precede the start of this node's clock.
+    /// How long ago the member's last failure was, measured at `noted_at`. A `Time` can't express
+    /// this, because a failure that a peer reports may be older than this node's process.
     age: Duration,
     noted_at: Time,
 }
@@ -145,8 +145,9 @@ impl Probations {
         failures.map_or(0, |failures| failures.count)
     }
 
-    /// Records whether a connected member, or this node, is fit to vote and whether it has stalled.
-    /// When a stall ends, it is counted as a failure of the member.
+    /// Records the current health of `member`, which is a connected peer or this node. `is_fit`
+    /// means that it has caught up, has disk space and is not shutting down. A stall counts as one
+    /// failure, at the time when it ends.
     pub(in crate::raft) fn on_state(
         &mut self,
         now: Time,
@@ -206,12 +207,12 @@ impl Probations {
         self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
     }
 
-    /// Handles the `uptime` that a peer reports. If the peer seems to have crashed
-    /// ([`Self::on_crash`]) and the uptime is short, counts a failure and returns true.
+    /// Decides from a peer's reported `uptime` whether its unannounced restart ([`Self::on_crash`])
+    /// counts as a failure. If the uptime is short, counts the failure and returns true.
     ///
-    /// A long uptime means that this node was out of touch when the peer restarted, so it may also
-    /// have missed the announcement of a clean stop. The members that saw the restart have already
-    /// counted any failure.
+    /// A long uptime means that the peer restarted while this node could not reach it. It may then
+    /// have announced a clean shutdown that this node missed. If it did crash, the members that saw
+    /// it have already counted that.
     pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) -> bool {
         let crashed_at = self.members.get_mut(&peer).and_then(|history| history.crashed_at.take());
         let Some(began) = crashed_at.filter(|_| uptime < self.shortest_probation()) else {
@@ -221,9 +222,8 @@ impl Probations {
         true
     }
 
-    /// Counts a failure of `member` that started at `began`, and ended `age` ago. If a failure that
-    /// ended after `began` is already recorded, both are taken to be the same failure, and the
-    /// count does not rise.
+    /// Counts a failure of `member` that started at `began`, and ended `age` ago. If it overlaps
+    /// the last recorded failure, the two count as one.
     pub(in crate::raft) fn count(&mut self, now: Time, member: NodeId, began: Time, age: Duration) {
         let count = match self.remembered(now, member) {
             Some(known) if known.age(now) < now.since(began) => known.count,

@@ -23,9 +23,11 @@ pub(in crate::raft) struct Reservations {
 }
 
 impl Reservations {
-    /// Returns the names of the removed voters whose places are kept free for a replacement with
-    /// the same name. A reservation expires after `seat_after`. It is ignored while the name
-    /// belongs to a voter, or to an observer that may never vote.
+    /// Returns the names for which a voter position is reserved. Each belongs to a voter that was
+    /// removed so that a new node with the same name can replace it.
+    ///
+    /// A reservation expires after `seat_after`. It is also left out if the new node is already a
+    /// voter, or is barred from voting.
     pub(in crate::raft) fn names(
         &self,
         now: Time,
@@ -39,8 +41,9 @@ impl Reservations {
         valid.map(|(name, _)| name).collect()
     }
 
-    /// Updates the reservations when the configuration changes from `before` to `after`. If a voter
-    /// is removed while a new node is joining under its name, the seat is reserved for that name.
+    /// Updates the reserved voter positions when the membership changes from `before` to `after`.
+    /// If a voter is removed while a new node is joining under the same name, its position is
+    /// reserved for that node, so that no other member is promoted in its place.
     pub(in crate::raft) fn on_applied(
         &mut self,
         now: Time,

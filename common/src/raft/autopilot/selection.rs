@@ -14,8 +14,8 @@ pub(super) enum Claim {
     Firm,
     Outgoing,
     New,
-    /// The rank of a voter that has stopped cleanly, and may be rebooting. Only a healthy observer
-    /// can replace such a voter.
+    /// The rank of a voter that has shut down cleanly, and may just be rebooting. It ranks below
+    /// healthy non-voters and above unhealthy ones, so only a healthy one replaces it.
     Stopped,
     Impaired,
     Overdue,
@@ -31,14 +31,14 @@ pub(super) enum Claim {
 /// The assumptions under which the members are ranked when voters are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Basis {
-    /// An absent voter keeps its rank until its grace period ends, so that a mere restart does not
-    /// change the voters.
+    /// Rank an absent voter as if it were healthy until its grace period ends, so that a mere
+    /// restart does not change the voters.
     Incumbency,
     /// Voters are ranked by their present state, as observers are. An absent voter gets no grace
     /// period in which to return.
     Present,
-    /// Ranks the observers as if they had caught up and had no recent failures, to predict the
-    /// future voters. The voters are ranked as with `Incumbency`.
+    /// Rank the non-voters as if they had caught up and had no recent failures, to predict which
+    /// will be promoted later. Absent voters keep their rank during their grace period.
     Future,
 }
 

@@ -16,13 +16,13 @@ pub(in crate::raft) struct MemberStatus<'a> {
     pub(in crate::raft) condition: Condition,
     pub(in crate::raft) reliability: Reliability,
     pub(in crate::raft) grace: Grace,
-    /// Whether the member has stored the log entry with which the leader tests disks before a vote
-    /// moves. Only the leader knows that; on other nodes it is false.
+    /// Whether the member has proved that its disk works, by storing the log entry that the leader
+    /// uses as a test before it changes the voters. Always false on nodes other than the leader.
     pub(in crate::raft) has_passed_trial: bool,
 }
 
-/// Whether a member votes, or may be promoted to a voter. If members are otherwise equally good
-/// choices as voters, the one with the earlier variant is preferred.
+/// A member's current role: leader, voter or non-voter. The order of the variants breaks ties when
+/// voters are chosen, so a current voter is preferred to an equally good non-voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Seat {
     Leader,
@@ -73,8 +73,8 @@ pub(in crate::raft) enum Grace {
     /// A voter has stopped cleanly, and has been down for longer than a restart of its daemon
     /// takes. Its machine may be rebooting.
     Stopped,
-    /// A voter may now be replaced, because it has failed repeatedly, or has stayed behind the
-    /// leader's log for too long.
+    /// The voter keeps failing, or has lagged behind the leader's log for too long. A better
+    /// non-voter may now replace it.
     Overdue,
     /// The member has been down or stalled for its whole grace period: `--seat-after` for a voter,
     /// `--forget-after` for a non-voter.
@@ -86,16 +86,19 @@ pub(in crate::raft) enum Grace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) struct Vacancy {
     pub(in crate::raft) demoted: NodeId,
-    /// The observer that was chosen to replace the demoted voter, and has proved that its disk
-    /// works. `None` if it has failed since. Only the leader that began the replacement knows it.
+    /// The non-voter that the leader chose to replace the demoted voter, after testing its disk.
+    /// `None` if it has failed since, or if this node is not the leader that chose it.
     pub(in crate::raft) successor: Option<NodeId>,
 }
 
-/// The cluster as this node sees it: the input for the autopilot, which chooses the voters.
+/// This node's view of the cluster, from which the autopilot decides whom to promote, demote or
+/// remove.
 ///
-/// Invariants: `members` is sorted by id, and at most one member leads. Only a voter can be listed
-/// in `unwilling`, or have [`Grace::Stopped`] or [`Grace::Overdue`]. There is a `vacancy` only
-/// while there are fewer voters than `seats`.
+/// Invariants:
+///
+/// - `members` is sorted by id, and at most one member is the leader.
+/// - Only a voter can be in `unwilling`, or have [`Grace::Stopped`] or [`Grace::Overdue`].
+/// - `vacancy` is set only while there are fewer voters than the configured number, `seats`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) members: Vec<MemberStatus<'a>>,
@@ -105,16 +108,18 @@ pub(in crate::raft) struct Facts<'a> {
     /// Whether the log has a change of the voters that is not committed yet.
     pub(in crate::raft) is_changing: bool,
     pub(in crate::raft) vacancy: Option<Vacancy>,
-    /// The members whose stop this node has confirmed, so that they may exit at any moment.
+    /// The members that may exit at any moment: they have announced their shutdown, and this node
+    /// has confirmed it.
     pub(in crate::raft) free_to_exit: Vec<NodeId>,
     /// The voters that run with `--observer`, and so should give up their vote.
     pub(in crate::raft) unwilling: Vec<NodeId>,
     /// The voter that should give up its vote, because an operator has swapped in another member.
     pub(in crate::raft) swapped: Option<NodeId>,
-    /// The names of the members that are being replaced, for each of which a seat is kept free.
+    /// The names of the removed voters that are being replaced by new nodes with the same names. A
+    /// voter position is kept unfilled for each.
     pub(in crate::raft) reserved: Vec<&'a NodeName>,
-    /// A member that has just offered to take over the leadership, which may then move to the zone
-    /// that is configured for leaders.
+    /// A member that has just offered to become the leader. If it is in the preferred zone for
+    /// leaders and the current leader is not, the leadership may be transferred to it.
     pub(in crate::raft) volunteer: Option<NodeId>,
 }
 

@@ -9,10 +9,10 @@ use crate::time::Time;
 /// How long a node that wants to exit waits for the followers to confirm its stop notice.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest pause between two repetitions of this node's stop announcement. A stopping node
-/// repeats it to void the leader's confirmation, if it finds that it is still needed. A leader that
-/// disagrees confirms again at once, so without a pause the two would exchange messages in a tight
-/// loop.
+/// The shortest interval at which a stopping node tells the leader that it will keep running after
+/// all, for a change of the voters. It does so by repeating its shutdown announcement, which
+/// cancels the leader's permission to exit. A leader that does not need the node permits it again
+/// at once, so without this pause the two would loop.
 const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -25,10 +25,10 @@ pub(in crate::raft) struct StopNotices {
     unanswered: BTreeSet<NodeId>,
     /// The peers that have confirmed this node's announcement that it will stop.
     confirmed: BTreeSet<NodeId>,
-    /// Since when this node's daemon has been waiting to exit.
+    /// When the daemon asked this node to shut down; `None` if it has not.
     due_since: Option<Time>,
-    /// When this node last repeated its stop announcement to void the leader's confirmation,
-    /// because it was still needed for a change of the voters.
+    /// When this stopping node last told the leader that it will keep running after all, because it
+    /// is needed for a change of the voters. Used to limit how often it does so.
     returned_at: Option<Time>,
 }
 
@@ -47,8 +47,9 @@ impl StopNotices {
         self.confirmed.contains(&peer)
     }
 
-    /// Whether this stopping node should still wait for the followers to confirm its stop
-    /// announcement. False once it has been waiting to exit for [`CONFIRMATION_TIME_MAX`].
+    /// Whether this node should still wait for the followers to acknowledge its announcement that
+    /// it will shut down. It gives up [`CONFIRMATION_TIME_MAX`] after the daemon asked it to shut
+    /// down.
     pub(in crate::raft) fn awaits_followers(&self, now: Time) -> bool {
         self.due_since.is_none_or(|since| now.since(since) < CONFIRMATION_TIME_MAX)
     }
@@ -84,16 +85,16 @@ impl StopNotices {
         self.confirmed.remove(&peer);
     }
 
-    /// Whether this stopping node may void the confirmation of its stop by `leader`, in order to
-    /// keep running for a change of the voters. The leader must have confirmed, and
-    /// [`RETURN_INTERVAL`] must have passed since this node last voided a confirmation.
+    /// Whether this stopping node may tell `leader` that it will keep running after all, to help
+    /// with a change of the voters. That applies only if the leader has already permitted it to
+    /// exit, and at most once per [`RETURN_INTERVAL`].
     pub(in crate::raft) fn can_return_to(&self, now: Time, leader: NodeId) -> bool {
         let has_paused = self.returned_at.is_none_or(|at| now.since(at) >= RETURN_INTERVAL);
         has_paused && self.is_confirmed_by(leader)
     }
 
-    /// Records that this stopping node has voided the confirmation of its stop by `leader`, because
-    /// it is still needed for a change of the voters. It now waits for a new confirmation.
+    /// Records that this stopping node has told `leader` that it will keep running after all, to
+    /// help with a change of the voters. It then needs the leader's permission to exit again.
     pub(in crate::raft) fn on_returned(&mut self, now: Time, leader: NodeId) {
         self.confirmed.remove(&leader);
         self.returned_at = Some(now);
