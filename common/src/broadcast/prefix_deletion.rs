@@ -22,13 +22,13 @@ pub(super) struct BroadcastPrefixDeletions {
 
 #[derive(Debug)]
 struct BroadcastPrefixDeletion {
-    /// The client request to answer when the prefix is deleted. `None` if the node repeats an
-    /// earlier deletion by itself, to remove keys that it wrote before its restart (rule 3 of the
-    /// module `restart`).
+    /// The client request to answer when the prefix is deleted. `None` if the node runs an earlier
+    /// deletion again, because a repair may have brought back keys that it wrote before its restart
+    /// (rule 3 of the module `restart`).
     request: Option<RequestId>,
     prefix: String,
-    /// The Lamport clock when the prefix deletion was queued. A deletion that a client requested
-    /// keeps the keys that were written after this clock.
+    /// The Lamport clock when this prefix deletion was queued. A client's deletion spares keys with
+    /// a higher clock, so that it does not delete later writes.
     clock: u64,
     /// The next key to examine; `None` before the first batch.
     start: Option<Key>,
@@ -56,9 +56,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Repeats the prefix deletions that clients made while this restarted node lacked its earlier
-    /// keys. Those deletions missed the earlier keys, and a repair may since have fetched them from
-    /// a peer (rule 3 of the module `restart`).
+    /// Runs clients' earlier prefix deletions again, after a repair has fetched keys from a peer.
+    ///
+    /// A restarted node starts without its old keys, so a prefix deletion can miss them. The repair
+    /// may have brought them back (rule 3 of the module `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {

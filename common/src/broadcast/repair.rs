@@ -171,9 +171,9 @@ impl BroadcastReplica {
         })
     }
 
-    /// Begins an automatic repair from a peer that may have writes which this node lacks, once the
-    /// backoff has passed. If there is no such peer, may begin a round of comparing store hashes
-    /// with the peers. Spec: Repair.
+    /// Begins an automatic repair from a peer that may have writes which this node lacks, unless
+    /// the retry backoff is still running. If no such peer is known, may start comparing store
+    /// hashes with the peers to find one. Spec: Repair.
     pub(super) fn consider_repair(&mut self, now: Time, effects: &mut Effects) {
         self.consider_doubt(now, effects);
         self.review_restart_guard();

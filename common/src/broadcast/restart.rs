@@ -33,11 +33,12 @@ use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
 use crate::time::{Time, micros};
 
-/// The most tombstones that a restarted node creates when clients delete keys that it does not
-/// have. An absent member may still hold those keys (rule 2 in the module docs).
+/// The most tombstones that a restarted node creates for keys that it does not have. A disconnected
+/// member may still hold such a key, and without a tombstone would bring it back after a client has
+/// deleted it (rule 2 in the module docs).
 ///
-/// The limit bounds memory: tombstones can't be dropped while a member is absent, and the clients
-/// of a cache may delete missing keys all the time.
+/// The limit bounds memory: tombstones can't be dropped while a member is away, and the clients of
+/// a cache may delete missing keys all the time.
 const BLIND_DELETIONS_MAX: u32 = 10_000;
 
 /// Keeps writes from before this node's restart from overriding its new writes and deletions. A
@@ -49,12 +50,13 @@ pub(super) struct RestartGuard {
     wall: Option<(Time, u64)>,
     must_raise_clock: bool,
     has_warned_of_wall_clock: bool,
-    /// How many more times deleting a key that this node lacks still leaves a tombstone. After a
-    /// restart, an absent member may hold such a key and bring it back (rule 2 in the module docs).
+    /// How many more tombstones this restarted node may create when clients delete keys that it
+    /// does not have. Without a tombstone, a disconnected member could bring such a key back (rule
+    /// 2 in the module docs).
     blind_deletions_left: u32,
-    /// The prefixes that clients have deleted while this restarted node lacked its keys from before
-    /// the restart. A repair may bring those keys back, so each repair is followed by deleting them
-    /// again (rule 3 in the module docs).
+    /// The key prefixes to delete again after each repair. Clients deleted them while this
+    /// restarted node was missing its old keys, and a repair may bring those keys back (rule 3 in
+    /// the module docs).
     deleted_prefixes: BTreeSet<String>,
 }
 
@@ -63,9 +65,9 @@ impl RestartGuard {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Whether deleting a key that this node lacks should leave a tombstone, because an absent
-    /// member may hold the key from before this node's restart. Each `true` counts against
-    /// [`BLIND_DELETIONS_MAX`].
+    /// Whether to write a tombstone when a client deletes a key that this node does not have. That
+    /// is needed after a restart, while a disconnected member may still hold the key. Returns
+    /// `true` at most [`BLIND_DELETIONS_MAX`] times.
     pub(super) fn take_blind_deletion(&mut self) -> bool {
         let is_allowed = self.blind_deletions_left > 0;
         self.blind_deletions_left -= u32::from(is_allowed);
@@ -92,9 +94,9 @@ impl RestartGuard {
 }
 
 impl BroadcastReplica {
-    /// Called when the node becomes ready. If it has restarted and a member is absent, that member
-    /// may hold writes from before the restart. This enables the [`RestartGuard`], so that those
-    /// old writes don't override new ones.
+    /// Enables the [`RestartGuard`] if this node has restarted and has not heard from all members.
+    /// A missing member may hold this node's old writes, which must not override its new ones.
+    /// Called when the node becomes ready.
     pub(super) fn begin_restart_guard(&mut self) {
         let has_restarted = self.incarnation.0 > 1;
         let applies = has_restarted && !self.has_heard_all_members();
@@ -124,15 +126,15 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends the special handling of deletions after a restart, once all members report the same
-    /// store hash as this node. No member can then bring back a key that this node lacks (rules 2
-    /// and 3 in the module docs).
+    /// Stops guarding against deleted keys coming back after this node's restart, once all members
+    /// report the same store hash as this node. No member then holds an old key that this node
+    /// lacks (rules 2 and 3 in the module docs).
     pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        // Keep the deleted prefixes while a repair runs. It may have just fetched old keys with
-        // such a prefix, which makes the stores equal, but those keys must still be deleted when it
-        // ends.
+        // Don't forget the deleted prefixes during a repair, even if all stores are equal. They may
+        // be equal only because the repair has just fetched old keys under those prefixes. Those
+        // keys must be deleted again when the repair ends.
         if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();

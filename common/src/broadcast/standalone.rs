@@ -50,7 +50,8 @@ impl Protocol for Broadcast {
 }
 
 impl Broadcast {
-    /// Restores a node from its record; without one, the node has yet to join a cluster.
+    /// Restores a node from the membership `record` that it saved to disk. With `None`, the node
+    /// has yet to join a cluster.
     pub fn recover(config: Config, record: Option<Record>) -> Self {
         let membership = Membership::recover(config.clone(), record);
         Self { replica: BroadcastReplica::new(config, &membership), membership }
@@ -93,8 +94,8 @@ impl Broadcast {
         self.membership.member(node)
     }
 
-    /// Returns the invitations that allow new nodes to join. The membership stores them only in a
-    /// cluster without a Raft log.
+    /// Returns the invitations that allow new nodes to join. They are kept here only if the cluster
+    /// has no Raft log.
     pub fn invitations(&self) -> &Invitations {
         self.membership.invitations()
     }
@@ -159,9 +160,11 @@ impl Broadcast {
         self.pair().act(effects, |membership| membership.admit(hello));
     }
 
-    /// Checks a joining node that claims the name of an existing member: it must first answer at
-    /// its own address. Returns `true` while that check is pending, or an error with the reason for
-    /// refusing the node.
+    /// Verifies a joining node that wants the name of an existing member, by connecting back to the
+    /// address in its `hello`.
+    ///
+    /// Returns `Ok(true)` while the verification is pending, and `Ok(false)` if no other member has
+    /// that name. If the verification has failed, returns the reason.
     pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
         self.pair().act(effects, |membership| membership.look_at(hello))
     }

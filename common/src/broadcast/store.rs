@@ -27,7 +27,8 @@ pub struct Entry {
     pub version: Version,
     /// The Lamport clock of the write that created the key.
     pub created: u64,
-    /// The number of writes since the key was created, as far as the writer knew.
+    /// How many times the key has been written since its creation. Concurrent writes that this
+    /// entry's writer had not seen are not counted.
     pub writes: u64,
     /// `None` if the key was deleted. The entry stays as a tombstone, because a peer that has
     /// missed the deletion would otherwise bring the key back.
@@ -171,9 +172,9 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
-    /// Whether this store still reflects every write in `earlier`: each entry is unchanged, was
-    /// overwritten, or was dropped with its tombstone. An incremental backup depends on this. It
-    /// may be false after the node has cleared its store to restart its initial sync.
+    /// Whether no write has been lost since the clone `earlier` was taken, as an incremental backup
+    /// requires. Overwriting a key or garbage-collecting a deleted one is not a loss. Clearing the
+    /// store to restart the initial sync can be.
     pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
         self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
             (Some(now), Some(then)) => now.version > then.version,
@@ -205,7 +206,8 @@ impl Store {
         self.hash_of_values.wrapping_add(self.hash_of_tombstones)
     }
 
-    /// The hashes of all entries, including tombstones, by the buckets of their keys.
+    /// Returns the hash tree over all entries, including tombstones. Repairs compare it with a
+    /// peer's to find the keys that differ.
     pub(crate) fn tree(&self) -> &HashTree {
         &self.tree
     }

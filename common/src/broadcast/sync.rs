@@ -25,18 +25,19 @@ pub(super) const TRIES_MAX: u32 = 5;
 /// this limit while the peer's writes keep arriving, because the chunk may be queued behind them.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
 
-/// How many times a node restarts fetching a peer's keys because the peer is behind: it lacks
-/// writes that this node can't get directly from their writer.
+/// How many times a node asks again for a peer's keys if that peer still lacks writes that this
+/// node can't get directly from their writer. After that, the node accepts the keys as they are.
 ///
 /// The attempts are one heartbeat apart. The peer stays connected to the writer, so a write that
-/// has not reached the peer by the last attempt never will.
+/// has not reached it by the last attempt never will.
 const BEHIND_MAX: u32 = 10;
 
 /// This node's progress in fetching keys from its peers: the initial sync at its start, and later
 /// repairs.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastSyncProgress {
-    /// The number of the latest session. Answers with an older number are ignored.
+    /// The number of the latest transfer of keys from a peer. Chunks that carry an older number are
+    /// ignored.
     sessions: u64,
     pub(super) session: Option<BroadcastStateTransfer>,
     /// The peers from which fetching keys has failed since the last success. Other peers are tried
@@ -48,13 +49,14 @@ pub(super) struct BroadcastSyncProgress {
     /// A starting node waits until this time for a ready member from which to fetch the keys. After
     /// that, it may serve clients without having fetched any.
     donor_deadline: Time,
-    /// Set if this node's keys may be incomplete: they stem from a node that began to serve without
-    /// finding a ready member to fetch from, so an absent member may have more.
+    /// Set if this node may be missing keys that a disconnected member has. That happens if it
+    /// began to serve without finding a ready peer to copy the keys from, or if it copied them from
+    /// such a node.
     pub(super) doubt: Option<Doubt>,
     pub(super) repair: Option<RepairProgress>,
 }
 
-/// A session: the transfer of one donor's keys, chunk by chunk.
+/// A running transfer in which this node fetches the keys of one peer, `donor`, chunk by chunk.
 #[derive(Debug)]
 pub(super) struct BroadcastStateTransfer {
     pub(super) donor: NodeId,
@@ -63,7 +65,8 @@ pub(super) struct BroadcastStateTransfer {
     pub(super) search: Option<DifferenceSearch>,
     number: u64,
     chunk: u64,
-    /// The last key of the previous chunk, in the transfer of a whole copy.
+    /// The key after which the next chunk must begin, when the peer sends all its keys. `None`
+    /// before the first chunk.
     after: Option<Key>,
     /// How many times the wait for a chunk has timed out since the sending peer last showed
     /// progress.
@@ -73,8 +76,9 @@ pub(super) struct BroadcastStateTransfer {
     /// The timeout for a requested chunk of keys, after which this node repeats the request or
     /// polls the peer.
     pub(super) wait: Duration,
-    /// The number of the last write received from the peer when this node began to wait for its
-    /// chunk. If later writes arrive, the link is only slow, not dead.
+    /// The sequence number of the sending peer's latest write, as received when this node began to
+    /// wait for a chunk. If the number has grown when the wait times out, the link is slow rather
+    /// than dead.
     pub(super) donor_writes: u64,
     /// How many times this transfer was restarted because the sending peer still lacked writes that
     /// this node needs. See [`BEHIND_MAX`].
@@ -82,17 +86,18 @@ pub(super) struct BroadcastStateTransfer {
     /// Set if, when the transfer began, the sending peer had reported that its own keys may be
     /// incomplete.
     doubt: Option<Doubt>,
-    /// For each writer, how many of its writes this node had received or missed when the transfer
-    /// began. A starting node discards those writes, so the transfer must supply them again.
+    /// For each writing node, the sequence number that its writes had reached here when this
+    /// transfer began. A starting node clears its store at that point, so the transfer must supply
+    /// those writes again.
     before: BTreeMap<NodeId, Heard>,
-    /// For each peer that was connected when the first chunk was requested: the number of its last
-    /// write before it connected. Later writes arrive directly, but earlier ones must come from
-    /// this transfer.
+    /// For each connected peer, the sequence number of its last write before it connected to this
+    /// node. The transfer must supply the writes up to that number; later ones arrive directly.
+    /// Recorded when the first chunk is requested.
     subscribed: BTreeMap<NodeId, Heard>,
-    /// For each writer, how many of its writes the sending peer had received or knew to be lost, as
-    /// reported in the transfer's first chunk.
+    /// How up to date the sending peer is, according to its first chunk. For each writing node: the
+    /// sequence number up to which its writes have reached that peer or are known to be lost.
     pub(super) theirs: BTreeMap<NodeId, Heard>,
-    /// How many of the donor's entries have changed this node's store.
+    /// How many of the entries fetched in this transfer have changed this node's store.
     won: u64,
 }
 
@@ -101,12 +106,13 @@ impl BroadcastSyncProgress {
         self.session.is_some()
     }
 
-    /// The donor of the current session.
+    /// The peer whose keys this node is fetching, if any.
     pub(super) fn donor(&self) -> Option<NodeId> {
         self.session.as_ref().map(|session| session.donor)
     }
 
-    /// Returns the current session, if it is waiting for the chunk `id` from `donor`.
+    /// Returns the running transfer of keys, if it fetches from the peer `donor` and is waiting for
+    /// the chunk `id`.
     pub(super) fn session_awaiting(
         &mut self,
         donor: NodeId,
@@ -117,7 +123,7 @@ impl BroadcastSyncProgress {
 }
 
 impl BroadcastStateTransfer {
-    /// The chunk that the session waits for.
+    /// The id of the next chunk of keys that this transfer expects from the peer.
     pub(super) fn chunk_id(&self) -> RepairChunkId {
         RepairChunkId { session: self.number, chunk: self.chunk }
     }
@@ -159,11 +165,11 @@ impl BroadcastReplica {
         self.begin_donor_wait(now);
     }
 
-    /// Sets the deadline until which a starting node waits for a ready peer to fetch the keys from.
-    /// After the deadline, the node may serve an empty store.
+    /// Starts the timeout for which a starting node waits for a ready peer to copy the keys from.
+    /// When it expires, the node may begin to serve with an empty store.
     ///
-    /// Called again when a ready peer disconnects. A long sync may outlast the first deadline, and
-    /// a brief disconnection must not make the node give up.
+    /// The timeout is restarted when a ready peer disconnects. Otherwise it could expire during a
+    /// long sync, and a brief disconnection would then make the node give up.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
         self.timers.set(BroadcastTimer::DonorWait, self.sync.donor_deadline);
@@ -238,8 +244,8 @@ impl BroadcastReplica {
 
     pub(super) fn begin_session(&mut self, now: Time, donor: NodeId, effects: &mut Effects) {
         if !self.ready {
-            // A starting node syncs into an empty store. This discards the writes received so far,
-            // so the session's `before` field records which writes the peer must supply again.
+            // A starting node copies the peer's keys into an empty store. The writes discarded here
+            // are noted in `before` below, to check that the peer's copy includes them.
             self.store.clear();
         }
         self.rounds.abandon();
@@ -265,14 +271,14 @@ impl BroadcastReplica {
         self.request_chunk(now, effects);
     }
 
-    /// Requests the chunk that the session waits for, for the first time or again. Spec:
-    /// RequestSync.
+    /// Asks the peer for the next chunk of the running transfer of keys. Also used to retry that
+    /// request. Spec: RequestSync.
     pub(super) fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         if session.chunk == 0 {
-            // Use a new session number whenever the first chunk is requested, so that late answers
-            // to earlier requests are ignored. They may lack writes of peers that have connected
-            // since.
+            // Each request for the first chunk gets a new session number, so that late answers to
+            // earlier attempts are ignored. Such an answer may lack writes of peers that have
+            // connected since that attempt.
             self.sync.sessions += 1;
             session.number = self.sync.sessions;
             session.subscribed = self.links.subscribed();
@@ -294,21 +300,24 @@ impl BroadcastReplica {
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
-    /// Extends the wait for a chunk if `peer`, from which a long message is arriving, is the donor.
-    /// That message may be the chunk or delay it, so a second request would be wasted.
+    /// Called while a large message from `peer` is still arriving. If this node is waiting for a
+    /// chunk of keys from that peer, it waits longer: the chunk may be that message, or be queued
+    /// behind it.
     pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
         let session = self.sync.session.as_mut();
         let Some(session) = session.filter(|session| session.donor == peer) else { return };
         if session.search.is_some() {
-            // In an incremental repair, don't postpone the retry timer. It triggers the polls,
-            // without which the peer would stop waiting for this node and serve another.
+            // In an incremental repair, only reset the count of timeouts. The retry timer must keep
+            // firing, because it sends the polls that tell the peer that this node is still
+            // waiting.
             session.tries = 0;
         } else {
             self.timers.set(BroadcastTimer::Retry, now + session.wait);
         }
     }
 
-    /// Merges a chunk of a donor's whole copy, and requests the next chunk. Spec: MergeChunk.
+    /// Handles a chunk of a full sync, in which a peer sends all its keys: merges the entries, and
+    /// requests the next chunk, if any. Spec: MergeChunk.
     pub(super) fn on_sync_chunk(
         &mut self,
         now: Time,
@@ -321,9 +330,9 @@ impl BroadcastReplica {
         let Some(session) = session.filter(|session| session.search.is_none()) else {
             return; // A duplicate, or a chunk of an earlier session.
         };
-        // Shorten the timeout for the next chunk towards twice the round trip. Shrink it by at most
-        // half, because this chunk may answer an earlier request, which makes the round trip look
-        // too short.
+        // Shorten the timeout for the next chunk to twice the measured round trip, but at most
+        // halve it. The measurement can be too short: after a retry, this chunk may answer the
+        // earlier request.
         let took = now.since(session.requested_at);
         session.wait = session.wait.min(took * 2).max(session.wait / 2);
         session.wait = session.wait.max(self.config.election_timeout / 2);
@@ -349,7 +358,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Merges the entries of the chunk that the session waits for, and advances the session.
+    /// Merges a chunk of `writes` fetched from a peer into the store, and moves the running
+    /// transfer on to its next chunk. `done` is true for the last chunk.
     pub(super) fn merge_chunk(
         &mut self,
         donor_clock: u64,
@@ -451,7 +461,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Handles the loss of the link to `peer`: if it was the donor, the session has failed.
+    /// Called when `peer` disconnects. If this node was fetching keys from it, abandons that
+    /// transfer.
     pub(super) fn on_donor_gone(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
         if self.sync.session.as_ref().is_some_and(|session| session.donor == peer) {
             self.on_donor_failed(now, effects);

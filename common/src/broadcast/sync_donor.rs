@@ -10,11 +10,11 @@ use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
 use crate::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The size at which a chunk is full, in bytes; its last entry may exceed that. Chunks are large
-/// enough to need few round trips, and small enough not to delay heartbeats.
+/// The target size of a chunk of keys sent to a syncing peer, in bytes. The last entry may exceed
+/// it. The size is large enough to need few round trips, and small enough not to delay heartbeats.
 pub(super) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
-/// The most bytes that an entry takes in a frame beyond its key and value.
+/// The maximum encoded size of an entry in a sync message, not counting its key and value.
 const ENTRY_BYTES: usize = 80;
 
 const _: () =
@@ -59,7 +59,8 @@ impl BroadcastReplica {
         effects.send(to, Message::SyncChunk(chunk));
     }
 
-    /// Refuses a request for a chunk, because this node is not ready.
+    /// Refuses the peer `to` a sync or repair from this node's keys, because this node is not
+    /// ready.
     pub(super) fn refuse_sync(&self, to: NodeId, session: u64, effects: &mut Effects) {
         if self.config.is_traced {
             effects.observe(BroadcastEvent::RefuseSync { to, session });
@@ -77,7 +78,7 @@ impl BroadcastReplica {
     }
 }
 
-/// The most bytes that an entry takes in a frame.
+/// An upper bound for the encoded size of `key` and `entry` in a sync or repair message.
 pub(super) fn bytes_in_chunk(key: &Key, entry: &Entry) -> usize {
     let value_bytes = entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
     key.as_str().len() + value_bytes + ENTRY_BYTES

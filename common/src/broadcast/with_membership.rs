@@ -15,11 +15,11 @@ use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;
 
-/// A keep-alive that is sent while other messages wait for a write to the disk. It refuses a sync
-/// session that never exists, so peers of every version ignore its content.
+/// A no-op message that keeps connections alive while other messages wait for a disk write. It
+/// refuses a sync session that never exists, so peers of every release ignore it.
 ///
-/// A heartbeat can't be used: it would announce writes that are still held back, and peers would
-/// take them for lost.
+/// A heartbeat can't serve this purpose. It would announce writes whose messages have not been sent
+/// yet, and peers would consider them lost.
 const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
 
 /// Borrows a node's member list and its broadcast-mode keys together, to handle an input that may

@@ -104,10 +104,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Reports that `writes` writes of the peer `from` never arrived. The stores now differ, so any
-    /// running comparison of store hashes is abandoned.
+    /// Reports that a number of `writes` from the peer `from` never arrived. Also abandons any
+    /// running comparison of store hashes, because the stores are now known to differ.
     ///
-    /// A starting node only traces the loss, because its initial sync supplies those writes.
+    /// A node that is still starting only traces the loss: its initial sync will fetch those
+    /// writes.
     pub(super) fn observe_missed(&mut self, from: NodeId, writes: u64, effects: &mut Effects) {
         if writes > 0 && self.ready {
             self.rounds.abandon();

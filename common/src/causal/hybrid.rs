@@ -107,13 +107,13 @@ impl HybridClock {
     }
 
     /// Issues the timestamp for a new write. It is always later than `held`, the latest timestamp
-    /// among the key's versions.
+    /// among the key's current versions.
     ///
-    /// Normally it is also later than all timestamps issued or seen, and not before the wall clock.
-    /// `limit_ms` caps a wall clock that runs ahead of the peers' (see [`limit_ms`]).
+    /// Normally the result is also later than all timestamps issued or seen, and not before the
+    /// wall clock. If the wall clock runs ahead of the peers' clocks, it is capped at [`limit_ms`].
     ///
-    /// The exception: if the latest timestamp so far is far ahead of both the wall clock and
-    /// `limit_ms`, it came from a wrong clock. This clock then goes back to the wall clock.
+    /// This clock can go back in one case. If its latest timestamp is far ahead of both the wall
+    /// clock and `limit_ms`, that timestamp came from a wrong clock, and is forgotten.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
         let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);

@@ -25,8 +25,8 @@ impl Causal {
         Ok(())
     }
 
-    /// Checks the invariants that need no pass over the keys or the log. Debug builds do so after
-    /// each flush.
+    /// Checks the invariants that need no scan of the keys or the log. Debug builds call this after
+    /// each batch of inputs.
     pub(super) fn check_cheap_invariants(&self) -> Result<(), Violation> {
         of_property("causal delivery", self.check_log_ends_at_clock())?;
         of_property("only synced state counts as durable", self.check_durable_state())

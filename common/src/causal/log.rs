@@ -11,10 +11,11 @@ use crate::causal::write::Write;
 use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 
-/// The most recent writes of each writer, kept until all members have them or the log is full.
+/// The recent writes of each node, kept for resending until all members have them or this log is
+/// full. This is not the WAL.
 ///
-/// Invariants: for each writer, the log has every applied write after the last dropped one, without
-/// a gap. All writes together take at most `bytes_max` (L3 in `spec/PROPERTIES.md`).
+/// Invariants: each node's writes are consecutive, and end with the last one that was applied. All
+/// writes together take at most `bytes_max` (L3 in `spec/PROPERTIES.md`).
 #[derive(Debug, Clone)]
 pub struct Log {
     writers: BTreeMap<NodeId, RecentWritesOfWriter>,
@@ -82,7 +83,8 @@ impl Log {
         }
     }
 
-    /// Drops the writes that `stable` covers, which all members have.
+    /// Drops the writes that no longer need resending. `stable` is the vector clock of the writes
+    /// that all members have.
     pub fn release(&mut self, stable: &VectorClock) {
         for (node, kept) in &mut self.writers {
             let counter = stable.get(*node);
@@ -93,8 +95,8 @@ impl Log {
         }
     }
 
-    /// Drops all writes of `dot`'s writer, and continues its log after `dot`. A state transfer
-    /// needs this, because it advances the clock without delivering the writes.
+    /// Drops all logged writes of the node `dot.node`, and expects `dot.counter + 1` as its next
+    /// one. Used after a state transfer, which skips ahead without receiving the individual writes.
     pub fn restart(&mut self, dot: Dot) {
         let kept = self.writers.entry(dot.node).or_default();
         self.bytes -= kept.writes.iter().map(|(_, write)| write.weight()).sum::<usize>();

@@ -21,7 +21,8 @@ pub enum Message {
     /// Writes of one writer, in order. The sender is their writer, or relays them.
     Writes {
         writes: Vec<Arc<Write>>,
-        /// Whether a client waits for the acknowledgement.
+        /// Whether the receiver must acknowledge these writes at once, because a client is waiting
+        /// for that.
         is_urgent: bool,
     },
     /// Acknowledges the writes that the sender has received.
@@ -29,7 +30,9 @@ pub enum Message {
     /// A heartbeat. The first one on a connection reports which writes the sender has, so that the
     /// receiver can begin to send the missing ones.
     Beat(Beat),
-    /// Requests all writes that the sender lacks, whoever wrote them, because a client is waiting.
+    /// Asks the receiver for all writes that the sender lacks, including those made by other nodes.
+    /// Sent when a client is waiting for missing writes. The `Ack` says what the sender already
+    /// has.
     Want(Ack),
     /// The receiver lacks writes that the sender no longer keeps: it needs a state transfer.
     Behind,
@@ -62,7 +65,8 @@ pub enum Message {
         /// Each requested branch with its leaf hashes. An empty branch has an empty list.
         leaves: Vec<(u8, Vec<u64>)>,
     },
-    /// Requests the next chunk of versions from the buckets in which the two nodes differ.
+    /// Requests the next chunk of a state transfer: versions of the keys in the hash tree buckets
+    /// where the two nodes differ.
     SyncFetch {
         /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
@@ -101,7 +105,8 @@ pub struct Beat {
     pub wall_ms: u64,
     /// Whether the sender serves clients.
     pub ready: bool,
-    /// The heartbeat's sequence number, which peers confirm in their `hears`.
+    /// The heartbeat's sequence number. Peers confirm receipt by echoing it in the `hears` field of
+    /// their own heartbeats.
     pub number: u64,
     /// The nodes that the sender is connected to and does not suspect, each with the number of the
     /// last heartbeat received from it. A heartbeat that accompanies a probe lists only the
@@ -118,7 +123,8 @@ pub struct Beat {
 pub struct SyncChunk {
     /// The `session` of the `SyncAsk` that began the transfer.
     pub session: u64,
-    /// The `after` of the `SyncFetch` that this chunk answers, by which duplicates are recognised.
+    /// The position at which this chunk starts, echoed from the `SyncFetch` request. The receiver
+    /// uses it to recognise a duplicate chunk.
     pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,
@@ -131,8 +137,8 @@ pub struct SyncChunk {
 /// ([`Ack::beyond`]).
 pub(super) const BEYOND_MAX: usize = 256;
 
-/// The most nodes in a heartbeat's `hears`. It must be at least the limit for the number of
-/// members.
+/// The most entries in a heartbeat's list of the nodes that its sender hears from. Must be at least
+/// the maximum number of members.
 const HEARS_MAX: usize = 1_024;
 
 impl Message {

@@ -12,11 +12,11 @@ use crate::sizes::DOT_BYTES;
 /// A WAL record of causal mode: all changes of one commit, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The position of the record's last step; a node numbers its steps consecutively from 1. A
-    /// snapshot that covers this position makes the record obsolete.
+    /// The WAL position of this record's last change. A node numbers its changes consecutively
+    /// from 1. The record is obsolete once a snapshot covers this position.
     pub position: u64,
-    /// The record's timestamp in milliseconds, on a clock that advances only while the node runs.
-    /// The stored results by which retried requests are recognised expire by this clock.
+    /// The record's timestamp in milliseconds, on a clock that stops while the node is down. It is
+    /// used to expire the request results that are stored to recognise retries.
     pub log_ms: u64,
     pub steps: Vec<Step>,
 }
@@ -26,8 +26,8 @@ pub struct Record {
 pub enum Step {
     /// A write was applied.
     Apply(Arc<Write>),
-    /// A state transfer from a peer, the donor, begins. The node's keys are copied as the staged
-    /// state, into which the donor's versions are merged.
+    /// A state transfer from a peer begins. This node makes a working copy of its keys, into which
+    /// the peer's versions will be merged.
     BeginSync {
         /// The vector clock of the node that sends its state.
         theirs: VectorClock,
@@ -45,7 +45,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The most bytes that the step takes in a WAL record.
+    /// An upper bound for the encoded size of this change in a WAL record, in bytes.
     pub fn weight(&self) -> usize {
         match self {
             Self::Apply(write) => write.weight(),
@@ -57,7 +57,8 @@ impl Step {
 }
 
 impl Record {
-    /// Returns the position that a snapshot must cover before the record can be deleted.
+    /// Returns the WAL position of this record's last change. The record can be deleted once a
+    /// snapshot covers that position.
     pub fn mark(&self) -> u64 {
         self.position
     }

@@ -20,7 +20,7 @@ use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 /// single writes or a state transfer instead.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
-    /// The WAL position of the last step that the snapshot covers.
+    /// The WAL position of the last change that the snapshot includes.
     pub position: u64,
     /// The writes that the node has seen.
     pub clock: VectorClock,
@@ -37,7 +37,7 @@ pub struct Snapshot {
     pub store: Store,
 }
 
-/// The first item of a snapshot file. Its counts and its hash verify the items that follow.
+/// The header of a snapshot file. Its counts and its hash are used to verify the rest of the file.
 #[derive(Debug, Serialize, Deserialize)]
 struct CausalSnapshotHead {
     position: u64,
@@ -50,9 +50,11 @@ struct CausalSnapshotHead {
     hash: u64,
 }
 
-/// An item after the head of a snapshot file: first the log's writes, then the versions, then the
-/// sessions. Each version is its own item, because all versions of a key may not fit in one frame.
-/// The type parameters are references for writing, and owned values for reading.
+/// An item in the body of a snapshot file. Recent writes come first, then the keys' versions, then
+/// the stored request results.
+///
+/// Each version is a separate item, because a key's versions together may exceed the file's frame
+/// size. The type parameters are references when writing, and owned values when reading.
 #[derive(Serialize, Deserialize)]
 enum CausalSnapshotItem<W, K, V> {
     Write(W),
@@ -107,7 +109,8 @@ impl Content for Snapshot {
 struct DecodedSnapshot {
     log: Vec<Arc<Write>>,
     store: Store,
-    /// The key that is being read, and its versions so far.
+    /// The key that is currently being decoded, and its versions so far. They move to `store` when
+    /// the next key begins.
     open: Option<(Key, Vec<Version>)>,
     sessions: Sessions,
     /// Whether the snapshot's stored request results (`sessions`) were all in a valid order so far.

@@ -65,7 +65,8 @@ impl Causal {
         })
     }
 
-    /// Whether `member` did not hear this node when their connection ended.
+    /// Whether the last connection to `member` was one-way when it ended: the member was not
+    /// receiving this node's messages.
     pub(crate) fn was_deaf(&self, member: NodeId) -> bool {
         self.heartbeats.was_deaf(member)
     }

@@ -17,8 +17,8 @@ use crate::causal::write::Write;
 use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
 
-/// The most bytes that a version takes in a snapshot beyond its value: its dot, times, counts and
-/// lengths.
+/// The most bytes that a version's metadata takes in a snapshot: its write id, timestamps, counters
+/// and length prefixes.
 const VERSION_BYTES: u64 = 64;
 
 /// The versions of a key, in the order of their dots. A clone shares them.

@@ -14,7 +14,8 @@ use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
 use crate::protocol::held_effects::AwaitedSyncGroup;
 
-/// The changes that a traced node has not reported yet.
+/// The changes that have yet to be written to the node's trace, the event log that is checked
+/// against the TLA+ specification.
 #[derive(Debug, Default)]
 pub(super) struct TracedChanges {
     /// Whether the node's state must be written to the trace after the current batch of inputs.
@@ -26,13 +27,14 @@ pub(super) struct TracedChanges {
     /// Whether the next state in the trace must list all keys rather than only `changed`, as after
     /// a state transfer.
     is_all_changed: bool,
-    /// The steps of the last WAL record that was replayed at the start.
+    /// The changes in the last WAL record that recovery has replayed, to report in the trace's
+    /// `Recover` event.
     last: Vec<Redone>,
 }
 
 impl TracedChanges {
-    /// Called before recovery replays a WAL record. Forgets the changes of the previous record,
-    /// because the trace reports only those of the last one.
+    /// Called before recovery replays a WAL record. Forgets the previous record's changes, because
+    /// the trace reports only the final record of the WAL.
     pub(super) fn begin_record(&mut self) {
         self.last.clear();
     }
@@ -126,9 +128,8 @@ impl Causal {
         }
     }
 
-    /// Emits the trace event that `detail` builds, if writes were dropped from the log of recent
-    /// writes. `before` is the result of [`Self::log_bases_if_traced`] from before the log was
-    /// changed.
+    /// Emits the trace event that `detail` builds, if writes have been dropped from the log of
+    /// recent writes. To get `before`, call [`Self::log_bases_if_traced`] before changing the log.
     pub(super) fn trace_log(
         &mut self,
         before: Option<Vec<Dot>>,
@@ -152,9 +153,9 @@ impl Causal {
         self.trace(effects, |causal| detail(causal.durable.clock.clone()));
     }
 
-    /// If tracing is enabled, returns each writer's last write that was dropped from the log of
-    /// recent writes. Pass the result to [`Self::trace_log`] after changing the log, to trace any
-    /// further drops.
+    /// Returns where the log of recent writes begins: for each node, the last write that was
+    /// dropped. `None` if tracing is off. After changing the log, pass the result to
+    /// [`Self::trace_log`], which reports any new drops.
     pub(super) fn log_bases_if_traced(&self) -> Option<Vec<Dot>> {
         self.traced.as_ref().map(|_| self.log.bases())
     }

@@ -21,11 +21,12 @@ impl DifferingBuckets {
         }
     }
 
-    /// Whether a repair must send the entries in `bucket`: the repairing peer has reported the
-    /// bucket as different, and the peer's hash still differs from this node's in `donor_tree`.
+    /// Whether this node must send the keys in `bucket` to a peer that repairs its copy. The peer
+    /// must have reported the bucket as different, and its hash must still differ from the one in
+    /// this node's hash tree, `donor_tree`.
     ///
-    /// The hashes are compared again because this node may itself have been outdated, and have
-    /// caught up since the report. It then need not send the entries that it has just fetched.
+    /// The second check matters if this node was the outdated one, and has caught up since the
+    /// report.
     pub(super) fn contains(&self, bucket: Bucket, donor_tree: &HashTree) -> bool {
         self.buckets.contains(bucket)
             && self.requester_hashes.leaf(bucket) != donor_tree.leaf(bucket)

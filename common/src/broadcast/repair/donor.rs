@@ -21,7 +21,7 @@ use crate::time::Time;
 /// index would slow down every write and cost memory.
 const EXAMINED_KEYS_MAX: usize = 50_000;
 
-/// The most bytes that the hash of a branch or leaf takes in a frame, with its position.
+/// The maximum encoded size of one hash tree hash and its index in a repair message.
 const HASH_BYTES: usize = 13;
 
 impl BroadcastReplica {
@@ -67,9 +67,9 @@ impl BroadcastReplica {
 
     /// Answers the next queued repair request, if any, with a chunk of hashes or entries.
     ///
-    /// The chunk must be read from the current store, not from a snapshot. A snapshot could hold a
-    /// value whose deletion this node's heartbeats have already reported. If the peers had dropped
-    /// the tombstone by then, the key would come back.
+    /// The chunk must be read from the current store, because a snapshot could bring a deleted key
+    /// back. The snapshot would still hold the old value, while this node's heartbeats report the
+    /// deletion and so allow the peers to drop the tombstone.
     fn begin_next_turn(&mut self, now: Time, effects: &mut Effects) {
         let Some(turn) = self.turns.take_next() else { return };
         let content = match &turn.query {
@@ -114,11 +114,11 @@ fn nonzero_hashes(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
     (0..=u8::MAX).zip(hashes.iter().copied()).filter(|(_, hash)| *hash != 0)
 }
 
-/// Builds a repair chunk with the leaf hashes of `branches`. Stops adding branches once the chunk
-/// has [`CHUNK_BYTES_MIN`] bytes.
+/// Builds a repair chunk with the leaf hashes of the hash tree's `branches`. Stops adding branches
+/// once the chunk has [`CHUNK_BYTES_MIN`] bytes.
 ///
-/// The chunk is kept small because the peer's next request lists the leaves that differ, and
-/// nothing else limits the bandwidth that requests use.
+/// A small chunk also keeps the peer's next request small, because that request lists the chunk's
+/// leaves that differ. Requests have no other bandwidth limit.
 fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
     let mut hashes = Vec::new();
     let mut through = 0;

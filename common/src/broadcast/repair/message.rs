@@ -12,7 +12,8 @@ use crate::hash_tree::Bucket;
 use crate::identity::NodeId;
 use crate::key::Key;
 
-/// The number of branches of a hash tree, and the number of its buckets.
+/// The size of the hash tree that repairs compare: 256 branches, with 65,536 leaves (buckets) in
+/// all.
 const BRANCHES_MAX: usize = 1 << u8::BITS;
 const BUCKETS_MAX: usize = 1 << u16::BITS;
 
@@ -22,30 +23,34 @@ const BUCKETS_MAX: usize = 1 << u16::BITS;
 /// It is encoded by postcard, like the message that contains it. `tests/wire.rs` checks the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairMessage {
-    /// Requests a chunk, and acknowledges the previous chunk.
+    /// Asks a peer for the next chunk of a repair, and acknowledges the previous chunk.
     Request(RepairRequest),
-    /// The donor's answer to a request.
+    /// Answers a `Request` with hashes or entries from the sender's store.
     Chunk(RepairChunk),
-    /// Reports that the requester still waits for this chunk. The donor answers with a `Status`.
+    /// Tells the peer that the sender is still waiting for this repair chunk. The peer answers with
+    /// a `Status`.
     Poll(RepairChunkId),
-    /// Answers a `Poll`, in which the repairing node asks about a late chunk. This answer never
-    /// overtakes a chunk, so the repairing node can tell whether the chunk was lost.
+    /// Answers a `Poll`, in which a node asks about a late repair chunk. A chunk that was already
+    /// sent arrives before this answer, unless it was lost. So the polling node can detect the
+    /// loss.
     Status {
         id: RepairChunkId,
-        /// Whether the request is in the donor's queue. If not, the donor has already answered the
-        /// request, or has never received it.
+        /// Whether the polled repair request is still waiting in the sender's queue. If not, the
+        /// sender has already answered the request, or never received it.
         is_queued: bool,
     },
-    /// The requester needs no more chunks of this session.
+    /// Ends the repair `session`: the sender needs no more chunks from the receiver.
     End { session: u64 },
 }
 
-/// Identifies a request and the chunk that answers it. A later request has a higher id.
+/// Identifies a repair request and the chunk of data that answers it. A later request has a higher
+/// id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RepairChunkId {
-    /// The number of the requester's session.
+    /// Identifies one transfer of keys from a peer. The fetching node increments this number for
+    /// each new transfer.
     pub session: u64,
-    /// The number of the chunk within the session, counted from 0.
+    /// The position of the chunk within its transfer of keys, counted from 0.
     pub chunk: u64,
 }
 
@@ -53,8 +58,9 @@ pub struct RepairChunkId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub id: RepairChunkId,
-    /// The hash tree buckets that the sender found to differ in the previous chunk, each with the
-    /// sender's own hash. The receiver collects these lists to know which entries to send later.
+    /// The hash tree buckets in which the two nodes differ, as found in the previous repair chunk.
+    /// Each comes with the requesting node's hash. The receiver remembers the buckets, and later
+    /// sends their entries.
     pub differing: Vec<(Bucket, u64)>,
     pub query: RepairQuery,
 }
@@ -64,18 +70,20 @@ pub struct RepairRequest {
 pub enum RepairQuery {
     /// The hashes of all branches of the donor's hash tree.
     Branches,
-    /// The hashes of the leaves of these branches, which are in ascending order.
+    /// Requests the leaf hashes below these branches of the hash tree. The branch indexes are in
+    /// ascending order.
     Leaves(Vec<u8>),
-    /// The entries in the differing buckets that follow the key `after`, in key order. `None`
-    /// begins at the first key.
+    /// Requests the entries of the hash tree buckets that earlier requests have reported as
+    /// different. The entries come in key order, starting after the key `after`, or at the first
+    /// key if it is `None`.
     Entries { after: Option<Key> },
 }
 
-/// A part of the donor's hash tree, or of its entries.
+/// The answer to one repair request: some hashes of the sender's hash tree, or some of its entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairChunk {
     pub id: RepairChunkId,
-    /// The donor's Lamport clock.
+    /// The Lamport clock of the node that sends the chunk.
     pub clock: u64,
     pub content: RepairContent,
 }
@@ -85,14 +93,14 @@ pub struct RepairChunk {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairContent {
     Branches {
-        /// For each node, the sender included: how many of its writes the sender had received or
-        /// knew to be lost.
+        /// How up to date the sender's store is. For each writing node, including the sender: the
+        /// sequence number up to which its writes have reached the sender or are known to be lost.
         heard: BTreeMap<NodeId, Heard>,
         hashes: Vec<(u8, u64)>,
     },
     Leaves {
-        /// The chunk has the leaf hashes of the requested hash tree branches up to and including
-        /// this one. Later branches must be requested again.
+        /// The last hash tree branch whose leaf hashes are in this chunk. If the request named
+        /// later branches, they must be requested again.
         through: u8,
         hashes: Vec<(Bucket, u64)>,
     },

@@ -41,10 +41,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Handles a late repair chunk: asks the donor (the peer that supplies the keys) whether the
-    /// request is still queued, or gives up if the donor stays silent.
+    /// Called when a requested repair chunk is late: asks the peer whether the request is still in
+    /// its queue. Gives up on the peer after too many unanswered polls.
     ///
-    /// The request itself is not repeated, because the donor would then send a second chunk while
+    /// The request itself is not repeated, because the peer would then send a second chunk while
     /// the first may still be in flight.
     pub(in crate::broadcast) fn poll_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
@@ -62,9 +62,11 @@ impl BroadcastReplica {
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
-    /// Handles the donor's answer to a poll, which arrives after any chunk that the donor has sent.
-    /// So if the request is not queued and its chunk has not arrived, the request or the chunk was
-    /// lost, and the request is repeated.
+    /// Handles a peer's answer to a poll about a late repair chunk. Repeats the request if it is
+    /// not in the peer's queue.
+    ///
+    /// A chunk that the peer had sent would have arrived before this answer. So either the request
+    /// or the chunk was lost.
     pub(super) fn on_repair_status(
         &mut self,
         now: Time,

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use crate::broadcast::repair::message::{RepairChunkId, RepairContent, RepairQuery, RepairRequest};
 use crate::hash_tree::{Bucket, HashTree};
 
-/// A requester's search for the buckets in which its copy differs from the donor's.
+/// The state of a repair's comparison of hash trees, which finds the buckets in which this node's
+/// keys differ from a peer's.
 #[derive(Debug)]
 pub(in crate::broadcast) struct DifferenceSearch {
     query: RepairQuery,
@@ -26,7 +27,7 @@ pub(in crate::broadcast) struct DifferenceSearch {
     pub(super) has_polled: bool,
 }
 
-/// The state of the search after a chunk has arrived.
+/// Whether a repair needs more chunks from the peer, after one chunk has been handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SearchProgress {
     Continues,
@@ -47,7 +48,7 @@ impl DifferenceSearch {
         }
     }
 
-    /// Builds the request for the next chunk. `tree` is the requester's current hash tree.
+    /// Builds the request for the next chunk of a repair. `tree` is this node's current hash tree.
     pub(in crate::broadcast) fn request(
         &mut self,
         id: RepairChunkId,

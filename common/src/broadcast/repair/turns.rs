@@ -22,8 +22,9 @@ use crate::time::Time;
 /// The initial and smallest target size of a repair chunk, in bytes. It takes 33 ms at 2 Mbit/s.
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
 
-/// A node has only one repair chunk in flight, and the peer that waits for it polls regularly. If
-/// the polls stop for this many election timeouts, the node serves the next peer instead.
+/// How many election timeouts a node waits for a silent peer to which it has sent a repair chunk.
+/// Only one chunk may be in flight, so other peers' repairs are blocked until then. Each poll from
+/// the peer restarts the wait.
 const SILENT_TIMEOUTS_MAX: u32 = 2;
 
 /// The slowest acceptable delivery of a repair chunk, in bytes per election timeout. A slower chunk
@@ -31,7 +32,8 @@ const SILENT_TIMEOUTS_MAX: u32 = 2;
 /// peer, even if the receiver still polls.
 const BYTES_PER_TIMEOUT_MIN: usize = 8 * 1024;
 
-/// The repair sessions that this node serves as a donor, and the queue of their requests.
+/// Schedules the repair requests of the peers that fetch keys from this node, so that only one
+/// chunk is in flight at a time.
 ///
 /// Invariant: `queue` has at most one request of each peer, which is the `latest_request` of that
 /// peer's entry in `sessions`.
@@ -40,9 +42,9 @@ pub(in crate::broadcast) struct RepairTurns {
     sessions: BTreeMap<NodeId, DonorSession>,
     queue: VecDeque<(NodeId, RepairQuery)>,
     in_flight: Option<ChunkInFlight>,
-    /// The virtual time for start-time fair queueing of repairs: the `time_used` of the session
-    /// that was served last. A new session starts at this value, because starting at 0 would let it
-    /// starve the older sessions.
+    /// The `time_used` that a new repair session starts with: that of the session served last. The
+    /// session with the lowest `time_used` is served first, so one that started at 0 would starve
+    /// the others (start-time fair queueing).
     served_time_used: Duration,
 }
 
@@ -51,11 +53,12 @@ struct DonorSession {
     latest_request: RepairChunkId,
     differing: DifferingBuckets,
     chunk_size: ChunkSize,
-    /// When the answer to `latest_request` was sent, and its size in bytes.
+    /// When this node answered the peer's latest repair request, and the answer's size in bytes.
+    /// `None` while the request is still queued.
     sent: Option<(Time, usize)>,
-    /// How long this repair session's chunks have been in flight in total, counted up from
-    /// [`RepairTurns::served_time_used`] at the session's start. For fairness, the session with the
-    /// lowest value is served next.
+    /// The total time that this repair session's chunks have been in flight. For fairness, the
+    /// session with the lowest value is served next. Starts at [`RepairTurns::served_time_used`],
+    /// not at zero.
     time_used: Duration,
 }
 
@@ -69,7 +72,7 @@ struct ChunkInFlight {
     polled_at: Time,
 }
 
-/// A request that the donor answers now.
+/// A peer's repair request that was just dequeued, with all that is needed to build the answer.
 #[derive(Debug)]
 pub(super) struct RepairTurn {
     pub(super) requester: NodeId,
@@ -94,7 +97,7 @@ impl RepairTurns {
         require(is_answered, "the chunk in flight answers the latest request of a session")
     }
 
-    /// Whether no peer has a repair session with this donor.
+    /// Whether no peer is fetching keys from this node in an incremental repair.
     pub(in crate::broadcast) fn is_idle(&self) -> bool {
         self.sessions.is_empty()
     }
@@ -156,7 +159,8 @@ impl RepairTurns {
         }
     }
 
-    /// Removes the session of `requester`, with its queued request and its chunk in flight.
+    /// Stops serving the repair of the peer `requester`: drops its queued request, and stops
+    /// waiting for it to acknowledge a chunk.
     pub(in crate::broadcast) fn forget(&mut self, requester: NodeId) {
         self.sessions.remove(&requester);
         self.withdraw(requester);
@@ -167,8 +171,8 @@ impl RepairTurns {
         self.in_flight.take_if(|chunk| chunk.requester == requester);
     }
 
-    /// When the donor stops waiting for the requester of the chunk in flight, and serves the next
-    /// request. `None` if no chunk is in flight.
+    /// When this node stops waiting for the repair chunk in flight to be acknowledged, and serves
+    /// the next queued request instead. `None` if no chunk is in flight.
     pub(super) fn deadline(&self, election_timeout: Duration) -> Option<Time> {
         let chunk = self.in_flight.as_ref()?;
         let silence = election_timeout * SILENT_TIMEOUTS_MAX;

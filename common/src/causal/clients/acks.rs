@@ -17,7 +17,8 @@ use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// The usual length of one dot in the text of a context, to size that text's buffer.
+/// The typical length of one vector clock entry as text (`NODE:COUNTER,`). Used to preallocate the
+/// string for a reply's causal context.
 const DOT_TEXT_BYTES: usize = 28;
 
 /// The write requests that wait for acknowledgements. They are examined only when members report
@@ -27,9 +28,9 @@ const DOT_TEXT_BYTES: usize = 28;
 #[derive(Debug, Default)]
 pub(in crate::causal) struct AckWaiters {
     all: WaitingRequests<AckWaiter>,
-    /// An index to find the requests that an acknowledgement completes. Requests with the same
-    /// `Acks` level and the same writer are adjacent and sorted by write, so they complete in this
-    /// order.
+    /// The waiting requests, indexed by required acknowledgements and then by write id. Members
+    /// acknowledge a node's writes in order, so a range scan finds the requests that can be
+    /// answered.
     by_write: BTreeSet<(Acks, Dot, RequestId)>,
 }
 
@@ -37,8 +38,8 @@ pub(in crate::causal) struct AckWaiters {
 #[derive(Debug)]
 struct AckWaiter {
     acks: Acks,
-    /// The write that members must acknowledge. Usually this node made it, but a retried request
-    /// waits for the write of the node that first executed the request.
+    /// The id of the write that members must acknowledge. If the request is a retry, this is the
+    /// write of the original attempt, which another node may have made.
     dot: Dot,
     answer: ReplyAwaitingAcks,
 }
@@ -47,13 +48,14 @@ struct AckWaiter {
 #[derive(Debug)]
 struct ReplyAwaitingAcks {
     receipt: WriteReceipt,
-    /// The client's context, including this write. If `None`, the reply carries this node's whole
-    /// vector clock as the context.
+    /// The causal context to return to the client: the writes that it has seen, including this one.
+    /// If `None`, the reply returns this node's vector clock instead.
     seen: Option<Context>,
 }
 
 impl AckWaiters {
-    /// Whether a client waits for a write of `writer` after `counter`.
+    /// Whether a client is waiting for acknowledgements of a write that the node `writer` made,
+    /// with a sequence number above `counter`.
     pub(in crate::causal) fn awaits_write_after(&self, writer: NodeId, counter: u64) -> bool {
         self.groups().any(|(acks, node)| {
             let first = (acks, Dot { node, counter: counter + 1 }, RequestId::FIRST);
@@ -62,8 +64,8 @@ impl AckWaiters {
         })
     }
 
-    /// Iterates over the groups in `by_write`: each distinct pair of an acknowledgement level and a
-    /// writer for which a request waits.
+    /// Iterates over the distinct pairs of (required acknowledgements, node that made the write)
+    /// among the waiting requests.
     fn groups(&self) -> impl Iterator<Item = (Acks, NodeId)> + '_ {
         let group = |(acks, dot, _): &(Acks, Dot, RequestId)| (*acks, dot.node);
         std::iter::successors(self.by_write.first().map(group), move |(acks, node)| {
@@ -112,9 +114,9 @@ impl Causal {
             if let Some(dot) = dot {
                 seen.add(dot);
             }
-            // The request wrote nothing new, so its reply depends on what this node has applied.
-            // Add this node's clock to the client's context, so that no node later shows the client
-            // an older state.
+            // A request that wrote nothing new is like a read: its reply reflects this node's
+            // state. Add this node's vector clock to the client's causal context, so that no other
+            // node later shows the client an older state.
             if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
             }
@@ -216,8 +218,8 @@ impl Causal {
             });
         }
         let names = dot.map_or_else(Vec::new, |dot| self.holder_names(dot));
-        // A reply normally waits for the pending fsync. It can skip the wait if this write and all
-        // writes in the client's context are already on disk.
+        // A reply normally waits for the pending fsync. It can be sent at once if this write, and
+        // all writes that the client has seen, are already on disk.
         let clock = &self.durable.clock;
         let lamport = self.durable.lamport;
         let is_durable = dot.is_some_and(|dot| clock.contains(dot))

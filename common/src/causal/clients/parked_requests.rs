@@ -17,14 +17,17 @@ use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::time::Time;
 
-/// The most requests that may be parked. Further ones are refused as overload.
+/// The most client requests that may be waiting to execute, for example for a write that this node
+/// lacks. Further ones are refused as overload.
 const PARKED_MAX: usize = 10_000;
 
-/// The requests that wait for a missing write, for an earlier write of their connection, or for
-/// space in a WAL record. A request is examined again only when it may be able to run.
+/// The client requests that can't be executed yet. Each waits for one of these:
+/// - a write that the client has seen, but that this node lacks;
+/// - an earlier write on the same connection;
+/// - space in the next WAL record.
 ///
-/// Invariants: `by_write` has each request that waits for a missing write, under that write's dot;
-/// `runnable` has only requests that may be able to run.
+/// Invariants: `by_write` indexes the first kind by the missing write. `runnable` has only requests
+/// that may be able to run; no others are examined again.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct ParkedRequests {
     all: WaitingRequests<ParkedRequest>,
@@ -42,8 +45,9 @@ struct ParkedRequest {
 }
 
 impl ParkedRequests {
-    /// Parks a request. If it has no `missing_write`, it waits for earlier writes of its
-    /// connection, or for space in a WAL record.
+    /// Adds a client request that can't be executed yet. It waits for its `missing_write` to
+    /// arrive. If that is `None`, it waits for earlier writes on its connection, or for space in a
+    /// WAL record.
     fn add(&mut self, request: RequestId, parked: ParkedRequest) {
         self.by_write.extend(parked.missing_write.map(|dot| (dot, request)));
         let deadline = parked.deadline;
@@ -60,8 +64,8 @@ impl ParkedRequests {
         Some(waiting)
     }
 
-    /// Called when a write request of `connection` has ended: marks the connection's next waiting
-    /// write as runnable, unless that one also waits for a write from another node.
+    /// Lets the next waiting write request of `connection` run, after the one before it has ended.
+    /// Does nothing if that request still needs a write that this node has not received.
     pub(super) fn wake(&mut self, connection: u64) {
         let mut all = self.all.of(connection);
         let next = all.find(|(_, waiting)| waiting.call.request.is_write());
@@ -82,7 +86,8 @@ impl ParkedRequests {
         }
     }
 
-    /// Changes the write that a parked request waits for; `None` if it lacks no write any more.
+    /// Sets which write must reach this node before the waiting `request` can run. `None` means
+    /// that no write is missing.
     fn wait_for(&mut self, request: RequestId, missing_write: Option<Dot>) {
         let waiting = self.all.get_mut(request).expect("it waits");
         let before = std::mem::replace(&mut waiting.missing_write, missing_write);
@@ -110,7 +115,8 @@ impl ParkedRequests {
 }
 
 impl Causal {
-    /// Executes a request if it can run now, and otherwise parks or refuses it.
+    /// Executes a client request if it can run now. Otherwise queues (parks) it to run later, or
+    /// refuses it if the queue is full.
     pub(super) fn carry_out_or_park(
         &mut self,
         now: Time,
@@ -209,7 +215,8 @@ impl Causal {
         true
     }
 
-    /// Fails the parked requests whose deadline has passed.
+    /// Fails the client requests that have reached their deadline while still waiting to be
+    /// executed.
     pub(super) fn expire_parked(&mut self, now: Time, effects: &mut Effects) {
         while let Some(id) = self.parked.all.next_late(now) {
             let ParkedRequest { call, .. } = self.parked.take(id).expect("it is in both");

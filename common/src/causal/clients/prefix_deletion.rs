@@ -19,7 +19,8 @@ use crate::protocol::RequestId;
 use crate::storage::MAINTENANCE_BYTES;
 use crate::time::Time;
 
-/// The most keys that a prefix deletion handles in one flush.
+/// The most keys that one batch of a prefix deletion handles. Other requests can run between
+/// batches.
 const KEYS_MAX: usize = 2_000;
 
 /// The most prefix deletions in progress. Each keeps a snapshot of the store in memory.
@@ -46,7 +47,8 @@ struct CausalPrefixDeletion {
     /// The key after which the next batch begins; `None` before the first batch.
     last_key: Option<Key>,
     deleted: u64,
-    /// The dot and the revision of the deletion's latest write.
+    /// The id and the revision of the last write that this prefix deletion has made; `None` until
+    /// it has deleted a key.
     last_write: Option<(Dot, u64)>,
 }
 
@@ -99,9 +101,8 @@ impl Causal {
         }
     }
 
-    /// Fails the prefix deletions whose deadline has passed. Called only while this node can't
-    /// write: either its disk is full, or an incoming state transfer has filled its buffer for
-    /// concurrent writes.
+    /// Fails the prefix deletions whose deadline has passed. Called only while deletions can't make
+    /// progress: the disk is full, or too many writes are buffered for an incoming state transfer.
     pub(in crate::causal) fn expire_deletions(&mut self, now: Time, effects: &mut Effects) {
         let all = std::mem::take(&mut self.deletions.all).into_iter();
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
@@ -136,8 +137,9 @@ impl Causal {
     ) -> bool {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return false };
         let keys = deletion.next_keys(self);
-        // Find out in advance which write ends the deletion, because that write must carry the
-        // result for retries. `next_keys` returns one extra key if another batch follows.
+        // The deletion's very last write stores the result, so that a client's retry is recognised.
+        // Find that write before the loop. This is the last batch unless `next_keys` has returned
+        // an extra key.
         let mut is_done = keys.len() <= KEYS_MAX;
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
@@ -168,14 +170,14 @@ impl Causal {
             let CausalPrefixDeletion {
                 request, prefix, acks, deleted, context, last_write, ..
             } = deletion;
-            // If nothing was deleted and no key has the prefix, the client has in effect read that
-            // the prefix is empty. So drop the client's context: the reply then carries this node's
-            // vector clock, as for a read.
+            // A deletion that finds no key with the prefix acts as a read: the client learns that
+            // the prefix is empty. So reply as a read does, with this node's vector clock in place
+            // of the client's causal context.
             let is_left = last_write.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
-            // The deletion skips versions that a later write has already replaced. Add this node's
-            // clock to the client's context, so that a node which lacks that later write can't show
-            // the client those versions again.
+            // Add this node's vector clock to the client's causal context, so that the client can't
+            // read the old values from a lagging node. The deletion's own writes are not enough: it
+            // skips values that another write has replaced meanwhile.
             if let Some(context) = &mut context {
                 context.wait_for(&self.clock);
             }

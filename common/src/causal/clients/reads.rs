@@ -36,7 +36,8 @@ const COUNTED_CONFLICTS_MAX: usize = 10_000;
 /// client's write that would add another sibling is refused.
 pub(super) const SIBLINGS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// The most bytes that the reply to a `get` needs for the value and the context, without siblings.
+/// The space that a `get` reply reserves for the value and the causal context, in bytes. The list
+/// of concurrent versions (siblings) must fit in the rest.
 const REPLY_BASE_BYTES: usize = VALUE_JSON_BYTES_MAX + 2 * NODES_MAX * CLOCK_TEXT_BYTES;
 
 /// The most bytes that one node's entry takes in the text of a context: `NODE:COUNTER,`.
@@ -99,8 +100,8 @@ impl Causal {
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
     }
 
-    /// Answers a `get` at once, without waiting for the pending fsync. The reply carries the
-    /// revision and the vector clock that are already on disk, so it reveals nothing that a crash
+    /// Answers a `get` without waiting for the pending fsync. The reply reports the last synced
+    /// revision and vector clock instead of the current ones, so it reveals nothing that a crash
     /// could undo.
     fn answer_from_disk(&self, id: RequestId, served: Served, get: Get, effects: &mut Effects) {
         let header = Header { revision: Some(self.durable.lamport), ..self.header(Some(served)) };
@@ -205,8 +206,8 @@ impl Causal {
         }
     }
 
-    /// Whether `key` is configured to use causal mode. Being in the causal store does not prove
-    /// that, because a write may arrive before this node knows the mode of its key.
+    /// Whether `key` is configured to use causal mode. The causal store can also hold other keys,
+    /// because a peer's write may arrive before this node learns the key's mode.
     pub(super) fn is_causal(&self, key: &Key) -> bool {
         self.modes.mode_of(key.as_str()) == Mode::Causal
     }
@@ -299,8 +300,8 @@ fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
     } else {
         sorted.sort_by_key(|version| std::cmp::Reverse(version.rank()));
     }
-    // A reply is one line of limited length. Siblings that do not fit, which only concurrent writes
-    // can cause, are listed without their values.
+    // Keep the reply within its size limit: versions whose values don't fit are listed without
+    // them. Only concurrent writes can make a key's versions this large.
     let mut bytes_left = ANSWER_BYTES_MAX - REPLY_BASE_BYTES - 4 * KEY_BYTES_MAX;
     sorted.truncate(bytes_left / SIBLING_LINE_BYTES);
     bytes_left -= sorted.len() * SIBLING_LINE_BYTES;

@@ -20,8 +20,8 @@ use crate::time::Time;
 pub(in crate::causal) const AWAITED_MAX: usize = 20_000;
 
 impl Causal {
-    /// Fails if the request's key has left causal mode while the request was parked, or if the
-    /// key's mode is being changed.
+    /// Fails if the request's key is no longer in causal mode, or if its mode is being changed. The
+    /// mode can change while a request waits to be executed.
     fn check_mode(&self, request: &Request) -> Result<(), Failure> {
         let Some(key) = request.key() else { return Ok(()) };
         if self.is_causal(key) {
@@ -31,8 +31,10 @@ impl Causal {
         Err(Failure::new(ErrorCode::ModeMismatch, message))
     }
 
-    /// Returns the stored outcome if the request is a retry of an executed one. Otherwise returns
-    /// `None` if this node can execute the request now, and fails if it can't.
+    /// Checks whether a client's write request may be executed now. Returns:
+    /// - `Ok(None)` if it may;
+    /// - `Ok(Some(outcome))` if it is a retry of a request that was already executed;
+    /// - an error if it must be refused.
     pub(super) fn check_write(
         &mut self,
         now: Time,
@@ -61,8 +63,9 @@ impl Causal {
             !request.stores() && self.free_space.takes(needed_bytes as u64 + MAINTENANCE_BYTES);
         if self.free_space != FreeSpace::Free && !fits_reserve {
             let message = format!("the disk of {} is full", self.config.name);
-            // Advise deleting "on this node": a deletion made on another node may never be applied
-            // here, because it must follow earlier puts that don't fit on this disk.
+            // The hint says "on this node" because deleting keys elsewhere may not help. Writes are
+            // applied in causal order, so another node's deletion can be stuck behind puts that
+            // don't fit on this disk.
             let hint = "delete keys on this node or free disk space; writes resume automatically";
             let lacking = now.since(self.last_free_space_at).max(self.disk_full_period.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));

@@ -4,7 +4,8 @@ use crate::clock::Dot;
 use crate::identity::NodeName;
 use crate::ops::reply::{Count, Delete, Reply, Written};
 
-/// The receipt of a write request, and the dot of its last write; `None` if it wrote nothing.
+/// The result of a client's write request: the data for its reply, and the id of the last write
+/// that it made. The id is `None` if the request wrote nothing.
 pub(super) type WriteOutcome = (WriteReceipt, Option<Dot>);
 
 #[derive(Debug, Clone, Copy)]

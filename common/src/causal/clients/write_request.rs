@@ -19,10 +19,11 @@ pub(super) struct WriteRequest {
     pub(super) seen: Option<Context>,
 }
 
-/// What a single write records about the request that causes it. Deleting a prefix causes many
-/// writes.
+/// The details of a client request that are passed to each write that the request makes. A prefix
+/// deletion makes many writes; other requests make at most one.
 pub(super) struct WriteOrigin<'a> {
-    /// The id that the client gave the request, and the request's hash; only on its last write.
+    /// The client-chosen request id and the request's hash, by which a retry is recognised. Set
+    /// only for the last write that the request makes.
     pub(super) tag: Option<(Tag, u64)>,
     /// The number of keys that the client's request has deleted so far, counting this write.
     pub(super) deleted: u64,
@@ -32,8 +33,8 @@ pub(super) struct WriteOrigin<'a> {
 }
 
 impl WriteRequest {
-    /// Describes this request for the write that it causes, if it causes only one. `deleted` is the
-    /// number of keys that the write deletes.
+    /// Returns the details of this request that its write needs. Only for requests that make a
+    /// single write. `deleted` is the number of keys that the write deletes.
     pub(super) fn origin(&self, deleted: u64) -> WriteOrigin<'_> {
         WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
     }

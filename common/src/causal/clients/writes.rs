@@ -35,22 +35,23 @@ const VERSIONS_MAX: usize = 1_024;
 /// The limit for the total size of a set's elements, because a read returns them as one value.
 const SET_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 
-/// The change that a request makes to one key, before it gets a dot and timestamps.
+/// The change that a client request makes to one key. It becomes a replicated write once it is
+/// given an id and timestamps.
 struct KeyChange {
     key: Key,
     replaces: Vec<Dot>,
     value: Option<Value>,
-    /// How the versions in `replaces` were chosen, such as all of them or those that the client has
-    /// seen. Used only for tracing.
+    /// For tracing only: the rule that chose which versions this change replaces, such as "all" or
+    /// "those that the client has seen".
     basis: Basis,
-    /// The metadata inherited from the replaced versions: the revision that created the key (`None`
-    /// if nothing is replaced), and how often the key has been written.
+    /// The key's creation revision and its write count, both taken from the versions that this
+    /// change replaces. `(None, 0)` if it replaces none.
     history: (Option<u64>, u64),
 }
 
 impl KeyChange {
-    /// Builds a change that replaces those of the key's versions, `held`, for which `is_replaced`
-    /// is true.
+    /// Builds a change that sets `key` to `value`, or deletes it if that is `None`. `held` are the
+    /// key's current versions, and `is_replaced` selects those that the change overwrites.
     fn of(
         key: Key,
         value: Option<Value>,
@@ -125,8 +126,8 @@ impl Causal {
         }
     }
 
-    /// Executes a write request. Returns `None` for the deletion of a prefix, which runs in later
-    /// flushes and answers the client itself.
+    /// Executes a client's write request, and returns its result. Returns `None` for a prefix
+    /// deletion, which continues in later batches and sends its own reply.
     fn write_as_requested(
         &mut self,
         now: Time,
@@ -185,8 +186,9 @@ impl Causal {
         Ok(change)
     }
 
-    /// Builds the change that adds an element to a set. The new version replaces those with the
-    /// same value, and survives a removal by a client that has not seen it.
+    /// Builds the change that adds an element to a set. Each element is stored as a version of the
+    /// key, so this replaces the versions with the same value. The add wins over a concurrent
+    /// removal.
     fn add(&self, key: Key, value: Value) -> Result<KeyChange, Failure> {
         self.check_resolver(&key, Resolver::Set, "add")?;
         let held = self.store.get(&key);
@@ -274,7 +276,8 @@ impl Causal {
         (WriteReceipt::new(WriteEffect::Deleted(1), revision), Some(dot))
     }
 
-    /// Deletes the versions of `key` that have these dots. Returns the write's dot and revision.
+    /// Deletes the versions of `key` whose write ids are in `dots`. The deletion is itself a write;
+    /// returns its id and revision.
     pub(super) fn delete_versions(
         &mut self,
         now: Time,
@@ -350,7 +353,8 @@ impl Causal {
     }
 }
 
-/// Says for the trace whether a write replaces the versions in the client's context, or all.
+/// Tells the trace which versions of its key a write replaces: those that the client has seen if it
+/// sent a causal `context`, and otherwise all.
 fn basis_of(context: Option<&Context>) -> Basis {
     if context.is_some() { Basis::Context } else { Basis::All }
 }
@@ -361,7 +365,8 @@ fn is_seen(context: Option<&Context>) -> impl Fn(&Version) -> bool + '_ {
     move |version| context.is_none_or(|context| context.contains(version.dot))
 }
 
-/// Fails if the versions that `change` leaves in place are too many or too large to add another.
+/// Fails if a key has no space for another concurrent version. `held` are its current versions;
+/// those that `change` replaces don't count towards the limits on number and size.
 fn check_space(held: &[Version], change: &KeyChange) -> Result<(), Failure> {
     let others = held.iter().filter(|version| !change.replaces.contains(&version.dot));
     let bytes: usize = others.clone().map(|version| version.value.len()).sum();

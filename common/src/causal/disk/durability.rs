@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::observe::CausalDetail;
 use crate::protocol::held_effects::AwaitedSyncGroup;
 
-/// The node's WAL position and clocks after the last step of a WAL record.
+/// A node's WAL position, vector clock and Lamport clock as of the end of one WAL record.
 #[derive(Debug, Clone, Default)]
 pub(in crate::causal) struct ClocksAtWalRecordEnd {
     position: u64,
@@ -23,20 +23,22 @@ pub(in crate::causal) struct ClocksAtWalRecordEnd {
 #[derive(Debug)]
 pub(in crate::causal) struct WalRecordAwaitingFsync {
     clocks: ClocksAtWalRecordEnd,
-    /// Heartbeats up to this number may be sent only after this WAL record is synced, because they
-    /// acknowledge its writes.
+    /// The number of the newest heartbeat when this WAL record was written. Heartbeats acknowledge
+    /// writes, so those up to this number are held back until the record is synced.
     last_beat: u64,
     changes: WalRecordSideEffects,
 }
 
 /// Summarises a WAL record that is not synced yet, to decide whether a read must wait for its
-/// fsync. It holds what the versions of the key being read can't show, such as deletions.
+/// fsync. Looking at the key in the store is not enough: an unsynced deletion, for example, leaves
+/// no trace there.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct WalRecordSideEffects {
-    /// Whether the WAL record has any change other than a put. Such a change may have removed a
-    /// key's version without leaving a trace in the store.
+    /// Whether this WAL record may remove keys: it has a change other than a put. A removal leaves
+    /// no tombstone, so a read can't tell whether its key is affected, and must wait for the fsync.
     removes: bool,
-    /// The client connections that have made write requests for this record.
+    /// The client connections that sent write requests while this WAL record was being filled.
+    /// Their reads must wait for the record's fsync.
     pub(in crate::causal) writers: BTreeSet<u64>,
 }
 
@@ -75,8 +77,8 @@ impl Causal {
         self.trace(effects, |causal| CausalDetail::Sync { position: causal.durable.position });
     }
 
-    /// Returns the fsync that will make the current state durable: the next one, the running one,
-    /// or none. A message or reply that reveals this state must wait for that fsync.
+    /// Returns which fsync must finish before a message or reply may reveal the current state: the
+    /// next one, the one in progress, or none.
     pub(crate) fn wait(&self) -> AwaitedSyncGroup {
         if !self.steps.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -84,15 +86,17 @@ impl Causal {
         if self.syncing.is_some() { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
     }
 
-    /// Returns two WAL positions: that of the last step, saved or not, and that of the last synced
-    /// step.
+    /// Returns the WAL positions of the latest change and of the latest synced change, in this
+    /// order. The latest change may still be only in memory.
     pub(crate) fn positions(&self) -> (u64, u64) {
         (self.next_position() - 1, self.durable.position)
     }
 
-    /// Whether a read of `key` can be answered without waiting for a pending fsync. No unsynced
-    /// change may affect the key, come from the client's `connection`, or be among the writes that
-    /// the client has `seen`. Returns `false` if no fsync is pending.
+    /// Whether a read of `key` can skip the wait for a pending fsync. Returns `false` if no fsync
+    /// is pending, or if an unsynced change:
+    /// - may affect the key,
+    /// - comes from the client's `connection`, or
+    /// - is among the writes that the client has `seen`.
     pub(in crate::causal) fn is_read_durable(
         &self,
         connection: u64,

@@ -41,10 +41,10 @@ pub(in crate::causal) struct UnsavedWalSteps {
     pub(in crate::causal) changes: WalRecordSideEffects,
 }
 
-// Checks that the largest possible WAL record is within the limit. A record counts as full at
-// `CAUSAL_COMMIT_BYTES`, but may still get:
-// - three writes: from a new request, a prefix deletion and a request that had to wait;
-// - one chunk of a state transfer, and the list of versions that it removes (a frame each).
+// Checks that the largest possible WAL record is within the size limit. A record counts as full at
+// `CAUSAL_COMMIT_BYTES`, but can exceed that by:
+// - three writes: one each from a new request, a prefix deletion and a delayed request;
+// - two maximum-size network frames: a state transfer's chunk, and the list of versions it removes.
 const _: () = assert!(
     CAUSAL_COMMIT_BYTES + 3 * WRITE_BYTES_MAX + 2 * FRAME_BYTES_MAX <= CAUSAL_RECORD_BYTES_MAX
 );
@@ -64,14 +64,15 @@ impl UnsavedWalSteps {
         self.bytes
     }
 
-    /// Whether the record has space for more steps. If not, further work waits for the next record.
+    /// Whether the next WAL record has space for more changes. If not, further work waits for the
+    /// record after it.
     pub(in crate::causal) fn has_space(&self) -> bool {
         self.bytes < CAUSAL_COMMIT_BYTES
     }
 }
 
 impl Causal {
-    /// The WAL position that the next step will get.
+    /// The WAL position that the next change of the persistent state will get.
     pub(in crate::causal) fn next_position(&self) -> u64 {
         self.position + self.steps.all.len() as u64 + 1
     }
@@ -89,9 +90,9 @@ impl Causal {
         }
         self.free_space = free_space;
         if free_space != FreeSpace::Free {
-            // Disk space is low, so shorten the log of writes kept for resending, which is part of
-            // each snapshot. Members that still lack the dropped writes get a state transfer
-            // instead.
+            // Disk space is low, so make snapshots smaller: each includes the log of writes kept
+            // for resending, which can be shortened. A member that still needs the dropped writes
+            // gets a state transfer instead.
             let before = self.log_bases_if_traced();
             self.log.shrink();
             self.trace_log(before, |behind| CausalDetail::Trim { behind }, effects);
@@ -102,9 +103,9 @@ impl Causal {
         self.has_deferred_work = true;
     }
 
-    /// The disk space to reserve for the next WAL record, in bytes: the size of the unsaved
-    /// changes. During a state transfer, adds room for the list of versions that the next chunk may
-    /// remove.
+    /// The disk space to reserve for the next WAL record, in bytes. This is the size of the unsaved
+    /// changes, plus a margin during an incoming state transfer: merging its next chunk may log a
+    /// long list of removed versions.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         let may_join = self.transfers.is_receiving() && self.store.keys() > 0;
         (self.steps.bytes + if may_join { JOIN_BYTES } else { 0 }) as u64
@@ -118,9 +119,11 @@ impl Causal {
         store + self.log.bytes() as u64 + self.sessions.bytes()
     }
 
-    /// Stores the result of the client request that caused `write`, so that a retry is not executed
-    /// twice. If another node executed the request, the result is stored only if the table has
-    /// space, because clients normally retry at the same node.
+    /// Stores the result of the client request that made `write`, so that a retry is not executed
+    /// twice.
+    ///
+    /// For another node's write, this is skipped if the table of results is full. Clients normally
+    /// retry at the same node.
     pub(in crate::causal) fn note_request(&mut self, now: Time, write: &Write) {
         let (begun, log_ms) = self.log_clock_at_start;
         let passed = millis(now.since(begun));
@@ -136,8 +139,8 @@ impl Causal {
         }
     }
 
-    /// Continues the work that had to wait: buffered writes, prefix deletions and parked requests.
-    /// Sets a timer if some of it is left.
+    /// Continues the work that had to wait: peers' buffered writes, prefix deletions and delayed
+    /// client requests. Sets a timer to run again if work is left.
     pub(in crate::causal) fn continue_deferred_work(&mut self, now: Time, effects: &mut Effects) {
         if std::mem::take(&mut self.has_deferred_work) {
             self.deliver_waiting(now, effects);
@@ -156,7 +159,7 @@ impl Causal {
         }
     }
 
-    /// Hands all unsaved steps to the WAL, as one record.
+    /// Writes all unsaved changes of the persistent state to the WAL, as one record.
     pub(in crate::causal) fn save(&mut self, effects: &mut Effects) {
         let UnsavedWalSteps { all: steps, bytes, log_ms, changes } =
             std::mem::take(&mut self.steps);
@@ -176,8 +179,9 @@ impl Causal {
         }
     }
 
-    /// Starts to write a snapshot of causal mode in the background, if one is due: either enough
-    /// has changed, or Raft can't truncate the shared WAL because of old causal records.
+    /// Starts to write a snapshot of causal mode in the background, if one is needed. That is the
+    /// case if enough has changed, or if old causal records keep Raft from truncating the shared
+    /// WAL.
     ///
     /// The snapshot shares its data with the live state. None is taken during an incoming state
     /// transfer, because a snapshot can't hold the partly merged keys.
@@ -199,8 +203,8 @@ impl Causal {
         effects.task(Task::WriteSnapshot(Box::new(Snapshot { log, sessions, ..self.keys_now() })));
     }
 
-    /// Returns a snapshot of the keys and the clocks, without the log and the sessions. It is
-    /// cheap, because it shares its data with the live store.
+    /// Returns a snapshot with only the keys and the clocks. It omits the log of recent writes and
+    /// the stored request results. It is cheap, because it shares its data with the live store.
     pub(crate) fn keys_now(&self) -> Snapshot {
         Snapshot {
             position: self.position,
@@ -216,9 +220,9 @@ impl Causal {
     /// Counts a snapshot that Raft has written. After enough of them, causal mode takes a snapshot
     /// too, so that the WAL that both share can be truncated.
     pub(in crate::causal) fn on_raft_snapshot_written(&mut self) {
-        // This count is not persistent, so frequent restarts could keep it from ever reaching
-        // `PASSED_MAX` and triggering a causal snapshot. So for the first causal snapshot after a
-        // start, one Raft snapshot is enough.
+        // Causal mode takes a snapshot after `PASSED_MAX` Raft snapshots. A restart resets the
+        // count, so a node that restarts often might never get there. To prevent that, one Raft
+        // snapshot is enough for the first causal snapshot after a start.
         self.snapshots.raft_snapshots_since +=
             if self.snapshots.has_written { 1 } else { PASSED_MAX };
     }

@@ -42,7 +42,7 @@ pub enum RecoverError {
         /// The last WAL position that was recovered before the gap.
         expected: u64,
     },
-    /// A step is impossible after the steps before it, such as a write out of order.
+    /// A change in the WAL contradicts the changes before it, such as a write that is out of order.
     #[error("record {position} of the causal log is inconsistent with the records before it")]
     Contradiction {
         /// The WAL position of the last change that was replayed before the contradiction.
@@ -70,7 +70,7 @@ impl CausalLogReplay {
         Self { causal: Causal::blank(config, snapshot), transfer: None }
     }
 
-    /// Replays the next record, unless the snapshot covers it.
+    /// Replays the next WAL record. Skips it if the loaded snapshot already includes its changes.
     pub(crate) fn add(&mut self, record: Record) -> Result<(), RecoverError> {
         let Self { causal, transfer } = self;
         if record.position <= causal.position {
@@ -188,7 +188,8 @@ impl Causal {
         causal
     }
 
-    /// Replays one step. Returns `None` if the step contradicts the steps before it.
+    /// Applies one change from the WAL during recovery. Returns `None` if it contradicts the
+    /// changes before it.
     fn replay(
         &mut self,
         log_ms: u64,

@@ -44,7 +44,8 @@ impl Causal {
         effects.send(peer, beat);
     }
 
-    /// Builds a heartbeat that reports, for each peer in `heard`, the last heartbeat received.
+    /// Builds a heartbeat. For each peer in `heard`, it confirms the number of the last heartbeat
+    /// that this node has received from that peer.
     pub(super) fn beat(&self, now: Time, heard: impl Iterator<Item = NodeId>) -> Message {
         let last = |id: NodeId| (id, self.peers.get(&id).map_or(0, |peer| peer.last_beat));
         Message::Beat(Beat {
@@ -83,9 +84,9 @@ impl Causal {
         peer.last_beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
-        // `note_heard` suspects a one-way link if the peer's confirmations lag behind `last_sent`.
-        // When heartbeats travel only with probes, each peer gets just some of them, so pass 0 to
-        // disable that check. The prober detects such links instead.
+        // A link counts as one-way if the peer stops confirming the heartbeats up to `last_sent`.
+        // With probing, a peer is sent only some of the heartbeats, which would cause false alarms.
+        // So pass 0 to disable the check; the probes detect one-way links themselves.
         let last_sent = if self.heartbeats.is_probing() { 0 } else { self.heartbeats.last_sent() };
         peer.note_heard(own, last_sent);
         peer.is_in_sync = is_equal && own.is_some_and(|own| self.heartbeats.is_announced_by(own));

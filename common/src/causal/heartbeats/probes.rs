@@ -22,16 +22,16 @@ impl Causal {
         self.heartbeats.begin_probing();
     }
 
-    /// Returns a fingerprint of the state that heartbeats report, to detect when peers need a new
-    /// one. It consists of the next WAL position, which advances with every change of clock, keys
-    /// or readiness, and of whether the disk is full.
+    /// Returns a fingerprint of this node's state: (next WAL position, whether the disk is full).
+    /// When it changes, peers need a new heartbeat. The WAL position advances with every change of
+    /// the clock, the keys or readiness.
     pub(crate) fn state(&self) -> (u64, bool) {
         (self.next_position(), self.free_space.is_full())
     }
 
-    /// Runs failure detection and periodic maintenance once per round of probes, in place of the
-    /// heartbeat timer. `silence` returns how long the prober considers a connected peer to have
-    /// been unresponsive.
+    /// Runs failure detection and periodic maintenance. Replaces the heartbeat timer in a cluster
+    /// that detects failures by probing, and is called once per probe interval. `silence` returns
+    /// how long a connected peer has been unresponsive to probes.
     pub(crate) fn on_round(
         &mut self,
         now: Time,
@@ -88,9 +88,9 @@ impl Causal {
         }
     }
 
-    /// Builds a heartbeat for the peer `to`. A heartbeat lists the nodes from which this node
-    /// receives messages. To keep it small, the list is limited to `to` and to nodes that have made
-    /// writes; the peer needs no others.
+    /// Builds a heartbeat for the single peer `to`. To keep it small, its list of the nodes that
+    /// this node hears from includes only `to` and nodes that have made writes. The peer needs no
+    /// others.
     pub(super) fn beat_for(&self, now: Time, to: NodeId) -> Message {
         let theirs = self.member_clocks.get(&to).into_iter().flat_map(VectorClock::iter);
         let writers = self.clock.iter().chain(theirs).map(|dot| dot.node);

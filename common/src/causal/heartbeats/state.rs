@@ -7,26 +7,28 @@ use crate::cluster::detector::{Detector, Transition};
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// Numbers this node's heartbeats, and judges the other members by theirs.
+/// The sequence numbers of this node's heartbeats, and the failure detectors for the other members.
 ///
 /// Invariant: `last_sent` is at most `last_number`.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct Heartbeats {
-    /// The number of this node's newest heartbeat, which may still wait for the disk.
+    /// The sequence number of this node's newest heartbeat. That heartbeat may be unsent, because
+    /// it must wait until the writes that it acknowledges are synced.
     last_number: u64,
     /// The number of the newest heartbeat that has left this node. A heartbeat acknowledges writes,
     /// so it leaves only once they are synced.
     last_sent: u64,
-    /// Set if heartbeats are sent only together with failure-detection probes; holds the state that
-    /// they report. `None` if they go to all peers at each interval.
+    /// `None` if this node sends heartbeats to all peers at each interval. `Some` if it sends them
+    /// only along with failure-detection probes; it then tracks which state they have announced.
     probing: Option<AnnouncedState>,
     detectors: BTreeMap<NodeId, Detector>,
-    /// The members that did not hear this node when their connection ended.
+    /// The members whose last connection was one-way when it ended: they were not receiving this
+    /// node's messages.
     deaf_members: BTreeSet<NodeId>,
 }
 
-/// The state that this node's heartbeats currently report, and since when. If heartbeats are sent
-/// only with probes, a peer that has confirmed this state needs no more of them.
+/// Tracks the last change of this node's state, so that heartbeats to a peer can pause once the
+/// peer knows of it. Used only if heartbeats are sent along with failure-detection probes.
 #[derive(Debug, Default)]
 struct AnnouncedState {
     /// A fingerprint of the node's state: its next WAL position, and whether its disk is full.
@@ -52,7 +54,8 @@ impl Heartbeats {
         self.last_sent
     }
 
-    /// Records that the heartbeats up to `number` no longer wait for the disk.
+    /// Records that the heartbeats up to `number` have been sent. A heartbeat is held back until
+    /// the writes that it acknowledges are synced.
     pub(in crate::causal) fn note_sent_up_to(&mut self, number: u64) {
         self.last_sent = number;
     }
@@ -67,9 +70,9 @@ impl Heartbeats {
         self.probing.is_some()
     }
 
-    /// Records `state`, a fingerprint of what the next heartbeats will report, and returns whether
-    /// it has changed. Does nothing and returns `false` if heartbeats go to all peers at each
-    /// interval anyway.
+    /// Records a fingerprint of this node's `state`, and returns whether it has changed, so that
+    /// peers need a new heartbeat. Does nothing and returns `false` if heartbeats are periodic
+    /// anyway.
     pub(super) fn announce(&mut self, state: (u64, bool)) -> bool {
         let Some(announced) = &mut self.probing else { return false };
         if announced.state == Some(state) {
@@ -79,8 +82,9 @@ impl Heartbeats {
         true
     }
 
-    /// Whether this node's heartbeat `number` already reported the state last passed to
-    /// [`Self::announce`]. Always `false` if heartbeats go to all peers at each interval.
+    /// Whether this node's heartbeat `number` is up to date: it was created after the last state
+    /// change that [`Self::announce`] recorded. Always `false` if heartbeats are periodic, because
+    /// changes are not tracked then.
     pub(super) fn is_announced_by(&self, number: u64) -> bool {
         self.probing.as_ref().is_some_and(|announced| number >= announced.since_beat)
     }
@@ -97,9 +101,9 @@ impl Heartbeats {
     /// Records a sign of life from `peer`. Returns whether that ends a suspicion.
     pub(super) fn hear(&mut self, now: Time, peer: NodeId) -> bool {
         let Some(detector) = self.detectors.get_mut(&peer) else { return false };
-        // The failure detector learns the usual interval between heartbeats. With probing, only a
-        // suspected peer is contacted at each interval. So ignore the other peers here: their long
-        // gaps would distort the estimate.
+        // With probing, a healthy peer is contacted only occasionally. Don't feed its messages to
+        // the failure detector, which would learn the long gaps as the usual heartbeat interval. A
+        // suspected peer is contacted at every interval, so its messages count.
         if self.probing.is_some() && !detector.is_suspected() {
             return false;
         }
@@ -132,7 +136,8 @@ impl Heartbeats {
         self.detectors.iter().filter(|(_, detector)| !detector.is_suspected()).map(|(id, _)| *id)
     }
 
-    /// Records that `member` did not hear this node when their connection ended.
+    /// Records that the connection to `member` was one-way when it ended: the member was not
+    /// receiving this node's messages.
     pub(in crate::causal) fn mark_deaf(&mut self, member: NodeId) {
         self.deaf_members.insert(member);
     }
@@ -141,8 +146,8 @@ impl Heartbeats {
         self.deaf_members.remove(&member);
     }
 
-    /// Whether `member` did not hear this node when their connection ended, and has sent no
-    /// heartbeat since.
+    /// Whether the last connection to `member` was one-way when it ended: the member was not
+    /// receiving this node's messages. The member's next heartbeat resets this.
     pub(in crate::causal) fn was_deaf(&self, member: NodeId) -> bool {
         self.deaf_members.contains(&member)
     }

@@ -21,18 +21,19 @@ const WAITING_MAX: usize = 8_192;
 /// The limit for the total size of the buffered writes that wait for their dependencies.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Received writes that can't be applied yet: they lack a dependency, or space in the WAL record.
+/// The writes from peers that can't be applied yet. Each waits for a write that it causally depends
+/// on, or for space in the next WAL record.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct DeliveryBuffer {
     waiting: BTreeMap<Dot, Arc<Write>>,
-    /// The dots in the order of arrival, to drop the oldest write first. Some may have left
-    /// `waiting` already.
+    /// The ids of the buffered writes in order of arrival, so that a full buffer can evict the
+    /// oldest. May include ids of writes that have already left the buffer.
     arrival_order: VecDeque<Dot>,
     bytes: usize,
 }
 
 impl DeliveryBuffer {
-    /// The dots of the buffered writes, in ascending order.
+    /// The ids of the buffered writes, in ascending order.
     pub(in crate::causal) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.waiting.keys().copied()
     }
@@ -41,8 +42,10 @@ impl DeliveryBuffer {
         self.waiting.len()
     }
 
-    /// Buffers a write, and returns `false` if it was buffered already. A full buffer drops its
-    /// oldest write, which may depend on a write that no node has any more.
+    /// Buffers a write that can't be applied yet. Returns `false` if it is already buffered.
+    ///
+    /// A full buffer evicts its oldest write. That write may never become applicable, because it
+    /// may depend on a write that no node has any more.
     fn hold(&mut self, write: Arc<Write>) -> bool {
         if self.waiting.contains_key(&write.dot) {
             return false;
@@ -67,7 +70,8 @@ impl DeliveryBuffer {
     /// Removes and returns a buffered write that a node with `clock` can apply next, if there is
     /// one.
     fn take_ready(&mut self, clock: &VectorClock) -> Option<Arc<Write>> {
-        // Of each writer, only the next write can be applied.
+        // A node's writes are applied in order. So visit each node that has buffered writes, and
+        // check only its next write.
         let mut from = Dot { node: NodeId(0), counter: 0 };
         loop {
             let node = self.waiting.range(from..).next()?.0.node;
@@ -85,7 +89,8 @@ impl DeliveryBuffer {
         Some(write)
     }
 
-    /// Drops the buffered writes that `clock` covers, as after a state transfer.
+    /// Drops the buffered writes that the vector `clock` already includes, for example because a
+    /// state transfer has supplied them.
     pub(in crate::causal) fn remove_applied(&mut self, clock: &VectorClock) {
         let known: Vec<Dot> = self.dots().filter(|dot| clock.contains(*dot)).collect();
         for dot in known {
@@ -143,8 +148,8 @@ impl Causal {
         if !self.transfers.admits_peer_writes() {
             return;
         }
-        // This write may be a resent duplicate of one that is still buffered because there was no
-        // space to store it. Remove the buffered copy before applying the write.
+        // The buffer may still hold an earlier copy of this write, which arrived when there was no
+        // space to apply it. Remove that copy first.
         self.delivery_buffer.remove(write.dot);
         self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
@@ -188,8 +193,8 @@ impl Causal {
         let changed = self.store.apply(&write);
         if self.is_watched {
             let resolver = self.resolver_of(&write.key);
-            // Notify watches if the key's visible value changes. Also notify them of a put that
-            // writes the same value again, unless a concurrent version hides that put.
+            // Notify watches if the value that readers see has changed. A put of the same value
+            // counts too, unless it loses against a concurrent write.
             let is_shown =
                 changed.after.as_ref().is_some_and(|after| resolver.shows(after, write.dot));
             let value = |versions: Option<_>| self.value_of(resolver, versions);

@@ -19,13 +19,14 @@ pub(super) const FLIGHT_BYTES_MAX: u64 = 1024 * 1024;
 /// The longest pause between two resends of lost writes, in heartbeat intervals, before jitter.
 const BACKOFF_MAX: u32 = 64;
 
-/// To detect lost writes, a node remembers with each heartbeat which writes it had sent before,
-/// until the peer confirms that heartbeat. It keeps at most this many such entries per peer; older
-/// heartbeats have arrived or are lost.
+/// The most unconfirmed heartbeats that are tracked for one peer. For each, this node remembers
+/// which writes it had sent before, to detect lost writes. Older heartbeats are forgotten: they
+/// have arrived or are lost.
 const UNCONFIRMED_BEATS_MAX: usize = 256;
 
-/// A link counts as one-way if the peer still confirms the same heartbeat after this node has sent
-/// this many more. With the default timeouts, this happens before the connection is closed.
+/// A link counts as one-way once this node has sent this many heartbeats without the peer
+/// confirming a new one. With the default timeouts, that is detected before the connection is
+/// closed.
 const DEAF_BEATS: u64 = 5;
 
 /// The state of the connection to one member. It starts afresh with each connection.
@@ -34,7 +35,8 @@ pub(in crate::causal) struct CausalPeer {
     /// Whether the peer has sent a heartbeat, and so reported which writes it has. Until then, no
     /// writes are sent to the peer.
     pub(in crate::causal) has_sent_beat: bool,
-    /// The peer's vector clock as of a few seconds ago, to find writes that only the peer has.
+    /// The peer's vector clock as of a few seconds ago. Writes that old should have been
+    /// replicated, so those that only the peer has are reported as overdue.
     pub(in crate::causal) delayed_clock: DelayedClock,
     /// The writes that the peer has buffered but not applied yet. They are not sent again.
     pub(in crate::causal) beyond: BTreeSet<Dot>,
@@ -43,14 +45,14 @@ pub(in crate::causal) struct CausalPeer {
     pub(super) sent: BTreeMap<NodeId, u64>,
     /// The other nodes whose writes this node relays to the peer.
     pub(super) relays: BTreeSet<NodeId>,
-    /// Tracks where the peer lags behind this node, to decide when to relay other nodes' writes.
-    /// Maps a writer to the counter of its last write that the peer has, and to the number of
-    /// heartbeats since that counter advanced.
+    /// For each writing node whose writes the peer lacks: (counter of the last write that the peer
+    /// has, heartbeats without progress). If the peer makes no progress for too long, this node
+    /// relays the missing writes.
     pub(super) lags: BTreeMap<NodeId, (u64, u32)>,
     pub(super) retry: ResendBackoff,
-    /// The heartbeats that the peer has not confirmed yet, each as its number and the value of
-    /// `sent` at the time. If the peer confirms a heartbeat but lacks writes sent before it, those
-    /// writes were lost.
+    /// Used to detect lost writes. For each heartbeat that the peer has not confirmed yet: its
+    /// number, and the last write of each node that was sent before it. If the peer confirms the
+    /// heartbeat but lacks one of those writes, that write was lost.
     unconfirmed_beats: VecDeque<(u64, BTreeMap<NodeId, u64>)>,
     /// The number of the last heartbeat received from the peer.
     pub(in crate::causal) last_beat: u64,
@@ -59,9 +61,9 @@ pub(in crate::causal) struct CausalPeer {
     /// For each node from which the peer receives messages, the number of the last heartbeat that
     /// the peer got from that node.
     pub(in crate::causal) beats_heard: Vec<(NodeId, u64)>,
-    /// Used to detect a one-way link. Holds the number of the last heartbeat that the peer has
-    /// confirmed, and the number of this node's newest heartbeat when that confirmation first
-    /// arrived.
+    /// Two numbers of this node's heartbeats: the last one that the peer has confirmed, and the
+    /// last one that had been sent when that confirmation first arrived. If many more are sent
+    /// without a new confirmation, the link is one-way.
     heard: (u64, u64),
     /// Whether the peer's heartbeats show that it does not hear this node.
     is_deaf: bool,
@@ -74,16 +76,17 @@ pub(in crate::causal) struct CausalPeer {
     /// The number of writes received from the peer since this node last sent it an acknowledgement.
     pub(super) unacknowledged: u64,
     pub(super) unacknowledged_bytes: u64,
-    /// Whether the next flush must send the peer an acknowledgement.
+    /// Whether to send the peer an acknowledgement at the end of the current batch of inputs,
+    /// rather than with the next heartbeat.
     pub(super) is_ack_urgent: bool,
     /// When the peer was last notified that it needs a state transfer.
     pub(super) behind_sent_at: Option<Time>,
     /// In how many consecutive heartbeats the peer has reported this node's vector clock, but a
     /// different hash of its keys.
     pub(in crate::causal) differing_beats: u32,
-    /// Whether the peer needs no more heartbeats for now: both nodes are ready, have the same
-    /// writes and keys, and the peer has confirmed a heartbeat that says so. Used only if
-    /// heartbeats are sent with probes rather than periodically.
+    /// Whether heartbeats to this peer can pause. That is so if both nodes are ready and have the
+    /// same data, and the peer has confirmed this node's current state. Always `false` if
+    /// heartbeats are periodic rather than sent with probes.
     pub(in crate::causal) is_in_sync: bool,
 }
 
@@ -127,8 +130,8 @@ impl CausalPeer {
         self.unacknowledged_bytes = 0;
         self.unconfirmed_beats.push_back((number, self.sent.clone()));
         // On a slow link, heartbeats get stuck behind bulk data, so the peer does not learn that it
-        // lacks writes. In that case also send an acknowledgement: it carries this node's vector
-        // clock too, and is sent ahead of the bulk data.
+        // lacks writes. If many heartbeats are unconfirmed, also send an `Ack` message. It carries
+        // the same vector clock, but is sent ahead of the bulk data.
         let is_late = self.unconfirmed_beats.len() as u64 > DEAF_BEATS;
         self.is_ack_urgent |= is_late && acked.is_some_and(|acked| !acked.covers(clock));
         if self.unconfirmed_beats.len() > UNCONFIRMED_BEATS_MAX {
@@ -136,9 +139,11 @@ impl CausalPeer {
         }
     }
 
-    /// Records a heartbeat in which the peer reports its vector `clock`. In the first heartbeat of
-    /// a connection, the age of the writes is unknown. So any that only this peer has count as
-    /// overdue for replication at once.
+    /// Records that the peer has sent a heartbeat with its vector `clock`.
+    ///
+    /// On a new connection, this node can't tell how old the peer's writes are, and assumes that
+    /// they are old. So those that no other member has are reported at once as overdue for
+    /// replication.
     pub(in crate::causal) fn note_beat_received(&mut self, clock: &VectorClock) {
         if !self.has_sent_beat {
             self.delayed_clock = DelayedClock::overdue(clock);
@@ -154,9 +159,9 @@ impl CausalPeer {
         if let Some(number) = number.filter(|number| *number != self.heard.0 || self.heard.1 == 0) {
             self.heard = (number, sent);
         }
-        // Measure the time without a new confirmation in heartbeats sent, not in heartbeats
-        // received. After this node has paused, many old heartbeats of the peer arrive at once, and
-        // would cause a false alarm.
+        // Count the heartbeats that this node has sent since the last new confirmation. Counting
+        // the peer's heartbeats would cause false alarms: after this node has been paused, many old
+        // ones arrive at once.
         self.is_deaf = number.is_none() || sent >= self.heard.1 + DEAF_BEATS;
     }
 

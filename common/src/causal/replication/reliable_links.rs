@@ -39,21 +39,22 @@ const BATCH_DELAY_URGENT: Duration = Duration::from_millis(1);
 /// A write that would make a message larger than this starts a new message instead.
 const LARGE_BYTES: usize = 1024 * 1024;
 
-// A message of several writes is no larger than the largest single write, which fits in a frame.
+// Checks that a batch of writes always fits in one network frame. The largest single write fits,
+// and a batch is no larger than that.
 const _: () = assert!(LARGE_BYTES <= WRITE_BYTES_MAX);
 
-/// A peer may know more of this node's writes than this node does, if this node's disk has lost
-/// some. A vector clock that claims more than this many extra writes is taken to be faulty, and is
-/// ignored.
+/// The most writes that a node is assumed to lose from its disk. After such a loss, a peer's vector
+/// clock shows more of this node's writes than its own does. A clock that is ahead by more than
+/// this is ignored as faulty.
 const LOST_WRITES_MAX: u64 = 1 << 40;
 
-/// After this many heartbeats in which a peer makes no progress on another node's writes, this node
-/// relays those writes, even though the peer hears their writer.
+/// If a peer lacks a third node's writes and makes no progress for this many heartbeats, this node
+/// relays the writes. It does so even if the peer is connected to that third node.
 const RELAY_BEATS: u32 = 3;
 
-/// A node avoids relaying writes that may still be in transit from their writer. But if a peer
-/// lacks at most this many bytes, they are relayed after [`RELAY_BEATS`] heartbeats anyway: that
-/// costs little, and the writer's link may be dead.
+/// If a peer lacks at most this many bytes of a third node's writes, this node relays them after
+/// [`RELAY_BEATS`] heartbeats, even if they may still be in transit. A small duplicate costs
+/// little, and the third node's link may be dead.
 const EAGER_RELAY_BYTES_MAX: u64 = 8 * 1024;
 
 /// The least time between two notifications that a peer needs a state transfer.
@@ -70,8 +71,8 @@ impl Causal {
         Ack { clock: self.clock.clone(), beyond }
     }
 
-    /// Records which writes the peer `from` has, and schedules the sends and replies that this
-    /// allows.
+    /// Handles an acknowledgement: records which writes the peer `from` has. Then schedules sending
+    /// it more writes, and answering the clients that wait for acknowledgements.
     pub(in crate::causal) fn on_ack(
         &mut self,
         now: Time,
@@ -89,8 +90,9 @@ impl Causal {
         let before = peer.sent.keys().map(|node| known.get(*node)).sum::<u64>();
         let mut has_progressed = false;
         if !known.covers(&clock) {
-            // The peer has acknowledged new writes. Reset the rate limit for `Behind` messages, so
-            // that the peer is told at once if it still needs a state transfer.
+            // The peer has acknowledged new writes. If it is still so far behind that it needs a
+            // state transfer, it should learn that at once. So reset the rate limit for that
+            // notification.
             peer.behind_sent_at = None;
             self.are_acks_due = true;
             has_progressed = true;
@@ -145,7 +147,8 @@ impl Causal {
         }
     }
 
-    /// The writers, other than this node, of which this node has writes that `member` lacks.
+    /// Returns the other nodes whose writes this node could relay to `member`: this node has some
+    /// of their writes that `member` lacks.
     fn writers_missing_at(&self, member: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let known = self.member_clocks.get(&member);
         let lacks = move |dot: &Dot| known.is_none_or(|known| !known.contains(*dot));
@@ -153,12 +156,13 @@ impl Causal {
         self.clock.iter().filter(move |dot| others(dot) && lacks(dot)).map(|dot| dot.node)
     }
 
-    /// Called for each heartbeat of `member`: decides which other nodes' writes this node relays to
-    /// it. Relaying begins if the writer is unreachable, or the member stops making progress.
+    /// Decides which third nodes' writes this node relays to `member`. Called for each heartbeat of
+    /// `member`. Relaying begins if the writing node is unreachable, or if `member` stops making
+    /// progress.
     ///
-    /// `before` is the `hears` list of the member's previous heartbeat. `is_overtaken` means that
-    /// this heartbeat is older than an acknowledgement already received. Such delayed heartbeats
-    /// arrive in bursts, so they don't count as time without progress.
+    /// - `before`: the heartbeat numbers that `member` confirmed in its previous heartbeat.
+    /// - `is_overtaken`: a newer acknowledgement arrived before this heartbeat. Such delayed
+    ///   heartbeats come in bursts, so they don't count as time without progress.
     pub(in crate::causal) fn choose_relays(
         &mut self,
         member: NodeId,
@@ -180,9 +184,9 @@ impl Causal {
             *beats =
                 if *had == has { *beats + u32::from(!is_under_way && !is_overtaken) } else { 0 };
             *had = has;
-            // Relay at once if this node or the member can't reach the writer, and otherwise after
-            // `RELAY_BEATS` heartbeats without progress. A member whose disk has lost its own
-            // writes is itself the writer, and counts as reachable.
+            // Relay at once if this node or the member can't reach the node that made the writes.
+            // Otherwise relay after `RELAY_BEATS` heartbeats without progress. The member may lack
+            // its own writes, if its disk has lost them; their writer then counts as reachable.
             let is_heard =
                 writer == member || (heard.contains(&writer) && peer.hears.contains(&writer));
             if !is_heard || *beats >= RELAY_BEATS {
@@ -228,7 +232,8 @@ impl Causal {
         }
     }
 
-    /// Whether all these members have acknowledged all writes of `writer` that they were sent.
+    /// Whether none of `writer`'s writes are in flight to `members`: each has acknowledged them up
+    /// to `sent`, the counter of the last one sent.
     fn is_idle(&self, writer: NodeId, sent: u64, members: &[NodeId]) -> bool {
         let acked = |id: &NodeId| self.member_clocks.get(id).map_or(0, |known| known.get(writer));
         members.iter().all(|id| acked(id) >= sent)

@@ -25,8 +25,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Remembers a member's vector clock as it was [`OVERDUE_AFTER`] ago.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct DelayedClock {
-    /// The member's vector clock from at least [`OVERDUE_AFTER`] ago, so its writes should be
-    /// replicated by now. Updated by `sample`.
+    /// The member's vector clock from at least [`OVERDUE_AFTER`] ago. The writes in it are old
+    /// enough that other members should have them by now.
     overdue: VectorClock,
     /// The member's recent vector clocks, each with the time when it was recorded, the oldest
     /// first. Each one replaces `overdue` once it is [`OVERDUE_AFTER`] old.
@@ -34,8 +34,8 @@ pub(in crate::causal) struct DelayedClock {
 }
 
 impl DelayedClock {
-    /// Creates a history in which all writes in `clock` already count as old enough that they
-    /// should have been replicated ([`OVERDUE_AFTER`]).
+    /// Creates a delayed clock that starts at `clock`. Its writes are treated as already
+    /// [`OVERDUE_AFTER`] old, so other members should have them by now.
     pub(super) fn overdue(clock: &VectorClock) -> Self {
         Self { overdue: clock.clone(), samples: VecDeque::new() }
     }
@@ -72,12 +72,12 @@ impl Causal {
         self.removed_by = Some(member);
     }
 
-    /// Returns an upper bound for the number of writes that the cluster loses because this node was
-    /// removed. Considers only writers for which `counts` is true.
+    /// Returns an upper bound for how many writes the cluster loses by this node's removal. Counts
+    /// only writes made by nodes for which `counts` is true.
     ///
-    /// If a member has told this node of its removal, counts the writes that this member lacks.
-    /// That member is still in the cluster, or will report its own losses. Copies on other members
-    /// are not relied on, because a whole site may have been removed.
+    /// If a member has reported the removal, only its copies count as safe. Other members may have
+    /// been removed as well, for example with a whole site. If the reporting member was removed
+    /// too, it reports its own losses.
     pub(crate) fn writes_lost_by_removal(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
         let missing_at = |member| {
             let dots = self.clock.iter().filter(|dot| counts(dot.node));
@@ -96,11 +96,11 @@ impl Causal {
         clock.map_or(0, |clock| self.count_unsent(member, clock, |_| true))
     }
 
-    /// Counts the writes that removing `member` could lose: they should have been replicated by
-    /// now, but neither this node nor another connected member has a copy.
+    /// Counts the writes that could be lost if `member` were removed: those that should have been
+    /// replicated by now, but are on no other connected member (this node included).
     ///
     /// Unlike [`Self::overdue_writes`], this ignores copies on disconnected members. Such a member
-    /// could be removed next, and this check can't protect the writes of a disconnected member.
+    /// could be removed next, and its writes can't be checked while it is disconnected.
     pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
         let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
         self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))
@@ -143,8 +143,8 @@ impl Causal {
         clock.iter().map(unsent).sum()
     }
 
-    /// Returns how many writes of the node `dot.node` are known to be on `member`. If `member` is
-    /// that node itself, it is assumed to have its own writes up to `dot`.
+    /// Returns how many writes of the node `dot.node` the node `member` is known to have. A peer is
+    /// assumed to have all its own writes, so for those the result is `dot.counter`.
     fn held_by(&self, member: NodeId, dot: Dot) -> u64 {
         if member == self.config.node {
             self.clock.get(dot.node)

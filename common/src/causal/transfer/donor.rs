@@ -10,11 +10,13 @@ use crate::identity::NodeId;
 use crate::observe::CausalEvent;
 use crate::time::Time;
 
-/// A donor drops a pinned snapshot after this many election timeouts without a request for it.
+/// A node keeps a snapshot for each peer that is fetching its state. It drops the snapshot after
+/// this many election timeouts without a request from that peer.
 const IDLE_TIMEOUTS_MAX: u32 = 60;
 
 impl Causal {
-    /// Handles the first request of a transfer: pins a snapshot for the peer, and describes it.
+    /// Handles a peer's request to begin a state transfer. Takes a snapshot from which to serve the
+    /// whole transfer, and answers with its clocks and its top-level hashes.
     pub(in crate::causal) fn on_sync_ask(
         &mut self,
         now: Time,
@@ -88,7 +90,8 @@ impl Causal {
         Some(pinned)
     }
 
-    /// Drops the pinned snapshots whose receivers have stopped sending requests.
+    /// Drops the snapshots kept for outgoing state transfers whose receivers have stopped sending
+    /// requests.
     pub(in crate::causal) fn expire_pinned_snapshots(&mut self, now: Time) {
         self.transfers.drop_idle_snapshots(now, self.config.election_timeout * IDLE_TIMEOUTS_MAX);
     }

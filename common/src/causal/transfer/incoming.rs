@@ -11,8 +11,8 @@ use crate::ops::reply::Synced;
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// An unanswered request to the donor is repeated after this many heartbeat intervals, or later if
-/// the donor's answers take longer.
+/// The shortest retry timeout for a request in a state transfer, in heartbeat intervals. The
+/// timeout grows if the peer answers slowly.
 const RETRY_HEARTBEATS: u32 = 5;
 
 /// A transfer is abandoned after this many election timeouts without progress.
@@ -28,7 +28,7 @@ pub(super) struct IncomingTransfer {
     donor: NodeId,
     session: u64,
     last_progress_at: Time,
-    /// The outstanding request to the donor, kept to be repeated.
+    /// The request that the sending peer has not answered yet, kept for retries.
     request: Message,
     /// When `request` was first sent.
     requested_at: Time,
@@ -39,7 +39,8 @@ pub(super) struct IncomingTransfer {
     /// A working copy of this node's keys, into which the peer's chunks are merged. `None` until
     /// the peer has first answered.
     staged: Option<Box<StagedTransferState>>,
-    /// `None` if the node began the transfer by itself.
+    /// The client's `sync` request that began this state transfer; `None` if the node began it by
+    /// itself.
     manual: Option<ManualRepair>,
 }
 
@@ -57,7 +58,8 @@ pub(super) struct ManualRepair {
 }
 
 impl IncomingTransfer {
-    /// Begins a transfer. The caller sends its first [`Self::request`].
+    /// Creates a state transfer that fetches the keys of the peer `donor`. The caller must then
+    /// send [`Self::request`] to that peer.
     pub(super) fn new(
         now: Time,
         donor: NodeId,
@@ -88,12 +90,13 @@ impl IncomingTransfer {
         self.donor == donor && self.session == session
     }
 
-    /// Whether a client only wants to know the differences, so that the result is discarded.
+    /// Whether this state transfer is a dry run, which reports the differing keys to a client and
+    /// changes nothing.
     pub(super) fn is_dry_run(&self) -> bool {
         self.manual.as_ref().is_some_and(|manual| manual.dry_run)
     }
 
-    /// The request that the donor has to answer next.
+    /// Returns the state transfer's outstanding request, to send or resend to the peer.
     pub(super) fn request(&self) -> Message {
         self.request.clone()
     }
@@ -150,7 +153,8 @@ impl IncomingTransfer {
         self.staged.as_deref_mut()
     }
 
-    /// Counts changed keys for the reply to the client, if a client has requested the transfer.
+    /// Adds the `changed` keys to the result of the client's `sync` request, if they match its
+    /// prefix. Does nothing if no client has requested this state transfer.
     pub(super) fn count_changes(&mut self, changed: &[Key]) {
         let Some(manual) = &mut self.manual else { return };
         for key in changed.iter().filter(|key| key.as_str().starts_with(&manual.prefix)) {
@@ -161,7 +165,8 @@ impl IncomingTransfer {
         }
     }
 
-    /// Ends the transfer, and returns what it has merged and the client's request, if any.
+    /// Ends the state transfer. Returns the merged copy of the keys, if the peer has answered, and
+    /// the client's `sync` request, if there was one.
     pub(super) fn into_parts(self) -> (Option<Box<StagedTransferState>>, Option<ManualRepair>) {
         (self.staged, self.manual)
     }
@@ -176,7 +181,8 @@ impl ManualRepair {
         self.request
     }
 
-    /// Builds the reply to the client. `donor` is `None` if the donor is not a member.
+    /// Builds the reply to the client's `sync` request. `donor` names the peer that sent its keys;
+    /// `None` if that peer is not a member.
     pub(super) fn into_reply(self, donor: Option<NodeName>) -> Synced {
         let from = donor.into_iter().collect();
         let differing = self.dry_run.then_some(self.differing);

@@ -19,8 +19,8 @@ const _: () = assert!(CHUNK_BYTES + 2 * VERSION_BYTES_MAX < FRAME_BYTES_MAX);
 /// The most versions that are scanned for one chunk, so that other work is not delayed.
 const CHUNK_VERSIONS: usize = 10_000;
 
-/// A donor's keys and clocks as of the beginning of a transfer. All requests of the transfer are
-/// answered from this snapshot.
+/// A snapshot of this node's keys and clocks, taken when a peer began to fetch them. All requests
+/// of that state transfer are answered from this snapshot.
 #[derive(Debug)]
 pub(super) struct PinnedSnapshot {
     session: u64,
@@ -31,9 +31,9 @@ pub(super) struct PinnedSnapshot {
     /// these buckets are sent.
     buckets: BucketSet,
     last_used_at: Time,
-    /// The number of the last heartbeat that this node created before its latest answer in the
-    /// transfer. Until the receiver confirms a later heartbeat, that answer may still be in
-    /// transit.
+    /// The number of this node's newest heartbeat at the time when it last answered the fetching
+    /// peer. Messages arrive in order, so that answer may be in transit until the peer confirms a
+    /// later heartbeat.
     beat_before_answer: u64,
 }
 
@@ -63,16 +63,17 @@ impl PinnedSnapshot {
         self.session
     }
 
-    /// Resets the snapshot's idle time, because the receiver has sent a request. `last_beat` is the
-    /// number of this node's newest heartbeat, which precedes the answer on the link.
+    /// Resets the snapshot's idle time, because the fetching peer has sent a request. Also records
+    /// `last_beat`, the number of this node's newest heartbeat: when the peer confirms a later one,
+    /// the answer is no longer in transit.
     pub(super) fn note_request(&mut self, now: Time, last_beat: u64) {
         self.last_used_at = now;
         self.beat_before_answer = last_beat;
     }
 
-    /// Keeps the snapshot from expiring on a slow link. `beat` is the last of this node's
-    /// heartbeats that the receiver has confirmed. If it was sent before this node's latest answer,
-    /// that answer may still be in transit, so the idle time is reset.
+    /// Resets the snapshot's idle time if this node's last answer may still be on its way to the
+    /// fetching peer, as on a slow link. That is the case if `beat`, the last heartbeat that the
+    /// peer has confirmed, is older than the answer.
     pub(super) fn note_beat_confirmed(&mut self, now: Time, beat: u64) {
         if beat <= self.beat_before_answer {
             self.last_used_at = now;
@@ -83,7 +84,8 @@ impl PinnedSnapshot {
         now.since(self.last_used_at)
     }
 
-    /// Builds the first answer of a transfer: the clocks, and the hashes of the tree's branches.
+    /// Builds the first answer of a state transfer: the snapshot's clocks, and the top-level hashes
+    /// of its hash tree.
     pub(super) fn tree_message(&self) -> Message {
         let session = self.session;
         let clock = self.clock.clone();

@@ -87,15 +87,16 @@ impl Causal {
         self.transfers.begin_incoming(transfer);
     }
 
-    /// Sends the next request of the transfer, after the donor has answered the previous one.
+    /// Sends the next request of the incoming state transfer, after the peer has answered the
+    /// previous one.
     fn send_to_donor(&mut self, now: Time, request: Message, effects: &mut Effects) {
         let Some(transfer) = self.transfers.incoming_mut() else { return };
         transfer.advance(now, request, &self.config);
         effects.send(transfer.donor(), transfer.request());
     }
 
-    /// Handles the donor's first answer: copies this node's keys as the start of the merge, and
-    /// requests the leaves of the branches whose hashes differ.
+    /// Handles the peer's first answer in a state transfer. Makes a working copy of this node's
+    /// keys to merge into. Then requests the leaf hashes of the hash tree branches that differ.
     pub(in crate::causal) fn on_sync_tree(
         &mut self,
         now: Time,
@@ -148,7 +149,8 @@ impl Causal {
         self.send_to_donor(now, request, effects);
     }
 
-    /// Merges a chunk of the donor's versions, then requests the next or finishes the transfer.
+    /// Merges a chunk of an incoming state transfer. Then requests the next chunk, or finishes the
+    /// transfer.
     pub(in crate::causal) fn on_sync_chunk(
         &mut self,
         now: Time,
@@ -183,8 +185,9 @@ impl Causal {
         }
     }
 
-    /// Answers the client that requested the transfer, if any. Unless that was a dry run, replaces
-    /// the live state by the merged one, and makes the node ready. Spec: EndSync.
+    /// Completes the incoming state transfer: replaces the live keys by the merged ones, and makes
+    /// the node ready. A dry run changes nothing. If a client requested the transfer, it gets its
+    /// reply. Spec: EndSync.
     fn finish_transfer(&mut self, now: Time, effects: &mut Effects) {
         let transfer = self.transfers.take_incoming().expect("a transfer ends once");
         let donor = transfer.donor();
@@ -215,8 +218,9 @@ impl Causal {
         self.deliver_waiting(now, effects);
     }
 
-    /// Replaces this node's keys by `store`, with `interim_writes` applied to it, and advances the
-    /// vector clock to cover the donor's.
+    /// Installs the result of a state transfer. Applies `interim_writes`, the writes applied during
+    /// the transfer, to the merged `store`, and makes that the live store. Then merges the sending
+    /// peer's vector clock into this node's.
     pub(in crate::causal) fn adopt_merged_state(
         &mut self,
         mut store: Store,
@@ -258,8 +262,8 @@ impl Causal {
         }
     }
 
-    /// Abandons the incoming transfer if its donor has disconnected or stalled. Otherwise repeats a
-    /// request whose answer is overdue.
+    /// Abandons the incoming state transfer if the sending peer has disconnected or stalled.
+    /// Otherwise repeats the outstanding request if its answer is overdue.
     pub(in crate::causal) fn check_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(transfer) = self.transfers.incoming_mut() else { return };
         if !self.peers.contains_key(&transfer.donor()) {
@@ -287,8 +291,10 @@ impl Causal {
     }
 
     /// Breaks the deadlock in which every member waits for a state transfer from another. If all
-    /// members are connected and none is ready, the one with the lowest id becomes ready. There is
-    /// no state to fetch then, because any member that was ready has lost its disk.
+    /// members are connected and none is ready, the one with the lowest id becomes ready.
+    ///
+    /// This loses nothing. Readiness is stored on disk, so a member that once had the data and is
+    /// not ready now has lost its disk.
     pub(in crate::causal) fn become_ready_if_no_donor(&mut self, effects: &mut Effects) {
         let own = self.config.node;
         let is_unready =

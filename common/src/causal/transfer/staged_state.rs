@@ -20,14 +20,15 @@ const JOIN_VERSIONS: usize = 10_000;
 /// This limits the size of that list, in bytes.
 pub(in crate::causal) const JOIN_BYTES: usize = 1024 * 1024;
 
-/// A copy of this node's keys, into which the donor's versions are merged chunk by chunk.
+/// A working copy of this node's keys, into which a state transfer merges a peer's versions chunk
+/// by chunk.
 #[derive(Debug)]
 pub(super) struct StagedTransferState {
     /// This node's vector clock at the moment when its keys were copied for the state transfer.
     ours: VectorClock,
-    /// The vector clock of the donor's snapshot.
+    /// The vector clock of the snapshot that the peer is sending.
     theirs: VectorClock,
-    /// The Lamport clock of the donor's snapshot.
+    /// The Lamport clock of the snapshot that the peer is sending.
     lamport: u64,
     /// The buckets of the hash tree in which the two nodes differ; empty until they are known.
     buckets: BucketSet,
@@ -38,7 +39,7 @@ pub(super) struct StagedTransferState {
     /// lacks. They are applied to the merged keys when the transfer ends.
     interim_writes: Vec<Arc<Write>>,
     interim_bytes: usize,
-    /// The keys that the merge has changed, in order.
+    /// The keys that the state transfer has changed so far, sorted.
     changed: Vec<Key>,
 }
 
@@ -47,9 +48,10 @@ pub(super) struct MergedState {
     pub(super) store: Store,
     pub(super) donor_clock: VectorClock,
     pub(super) donor_lamport: u64,
-    /// The writes that the node has applied during the transfer, and that `store` still lacks.
+    /// The writes that this node applied while the state transfer was running. They must still be
+    /// applied to `store`.
     pub(super) interim_writes: Vec<Arc<Write>>,
-    /// The keys that the merge has changed, in order.
+    /// The keys that the state transfer has changed, sorted.
     pub(super) changed: Vec<Key>,
 }
 
@@ -166,9 +168,9 @@ impl StagedTransferState {
         held.take_while(move |(key, version)| last.is_none_or(|last| last.reaches(key, version)))
     }
 
-    /// Limits the work of merging a chunk that ends at `last`. Returns the cursor at which the
-    /// local versions reach [`JOIN_VERSIONS`] or [`JOIN_BYTES`], or `None` if the whole chunk can
-    /// be merged at once.
+    /// Returns where to cut short a chunk that ends at `last`, so that merging it does not take too
+    /// long. The cut is where the local versions in its range reach [`JOIN_VERSIONS`] or
+    /// [`JOIN_BYTES`]. `None` if the whole chunk can be merged at once.
     fn step_limit(&self, last: Option<&Cursor>) -> Option<Cursor> {
         let mut bytes = 0;
         let is_enough = |(count, (key, _)): &(usize, (&Key, &Version))| {
@@ -182,9 +184,9 @@ impl StagedTransferState {
     /// Computes the changes that merge one chunk of the peer's versions, `entries`, into this
     /// node's keys. The chunk ends at `last`, and covers only the hash tree buckets that differ.
     fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Cursor>) -> Patch {
-        // Normally, a version that a node has seen but no longer holds was replaced, and the merge
-        // drops it. But with equal clocks both nodes have applied the same writes, so a missing
-        // version means data loss. Passing empty clocks makes the merge keep it.
+        // The merge normally drops a version if the other node has seen it but no longer has it,
+        // because it must have been overwritten. With equal vector clocks that can't be the reason,
+        // so one node has lost data. Pass empty clocks then, so that the merge keeps all versions.
         let nothing = VectorClock::default();
         let is_same = self.ours == self.theirs;
         let (ours, theirs) =

@@ -13,23 +13,25 @@ use crate::identity::NodeId;
 use crate::key::Key;
 use crate::time::Time;
 
-/// The limit for the writes that a node applies while it receives a transfer, in bytes. They stay
-/// in memory until they are added to the transferred state.
+/// The memory limit for the writes that a node applies during an incoming state transfer, in bytes.
+/// They are kept until the transfer ends, to apply them to its result as well.
 const INTERIM_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The most snapshots that a donor keeps for receivers. Each keeps in memory the versions that have
-/// been replaced since it was taken.
+/// The most state transfers that a node serves at once. Each needs a snapshot, which keeps
+/// overwritten versions in memory.
 const PINNED_SNAPSHOTS_MAX: usize = 8;
 
 /// A node's state transfers: at most one incoming, and at most one to each peer.
 ///
-/// Invariant: a peer's pinned snapshot belongs to the last session that the peer has requested.
+/// Invariant: the snapshot kept for a peer belongs to the last transfer that the peer has
+/// requested.
 #[derive(Debug)]
 pub(in crate::causal) struct Transfers {
     incoming: Option<IncomingTransfer>,
     /// The session number of the last transfer that this node has requested.
     last_session: u64,
-    /// The keys that finished transfers have changed, and that watches were not yet notified of.
+    /// The keys that completed state transfers have changed. Watches have yet to be notified of
+    /// them.
     changed_keys: Vec<Key>,
     /// For each peer that fetches this node's state, the snapshot that the peer is served from.
     pinned: BTreeMap<NodeId, PinnedSnapshot>,
@@ -69,7 +71,8 @@ impl Transfers {
         self.incoming.as_mut()
     }
 
-    /// The incoming transfer, if it has this donor and session.
+    /// Returns the incoming state transfer, if it comes from the peer `donor` and has the number
+    /// `session`.
     pub(super) fn incoming_of(
         &mut self,
         donor: NodeId,
@@ -105,16 +108,16 @@ impl Transfers {
         }
     }
 
-    /// Whether this node may apply another write from a peer. Writes applied during an incoming
-    /// state transfer stay in memory until it ends, up to [`INTERIM_BYTES_MAX`]. Beyond that, a
-    /// write that arrives ready to be applied is dropped, and its sender resends it later.
+    /// Whether this node has the memory to apply another write from a peer. During an incoming
+    /// state transfer, applied writes are also kept in memory, up to [`INTERIM_BYTES_MAX`]. Beyond
+    /// that, a new write is dropped instead of applied, and the peer resends it later.
     pub(in crate::causal) fn admits_peer_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
     }
 
-    /// Whether this node may accept another write from a client. Writes applied during an incoming
-    /// state transfer stay in memory until it ends. Clients are refused only at twice the memory
-    /// limit that applies to peers' writes.
+    /// Whether this node has the memory to accept another write from a client. During an incoming
+    /// state transfer, applied writes are also kept in memory. The limit for clients is twice that
+    /// for peers, so clients are refused last.
     pub(in crate::causal) fn admits_client_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < 2 * INTERIM_BYTES_MAX)
     }
@@ -158,9 +161,9 @@ impl Transfers {
         self.pinned.get_mut(&receiver).filter(|pinned| pinned.session() == session)
     }
 
-    /// Keeps the snapshot of a state transfer to `receiver` from expiring as idle while this node's
-    /// latest answer may still be in transit. `beat` is the last of this node's heartbeats that the
-    /// receiver has confirmed, which shows how far the link has delivered.
+    /// Keeps the snapshot that `receiver` is fetching from expiring on a slow link. `beat` is the
+    /// last of this node's heartbeats that `receiver` has confirmed. If it is older than this
+    /// node's last answer, that answer may still be in transit, so the transfer is not idle.
     pub(in crate::causal) fn keep_pinned_while_in_transit(
         &mut self,
         now: Time,
@@ -172,12 +175,14 @@ impl Transfers {
         }
     }
 
-    /// Drops the pinned snapshots that have not been used for longer than `idle_max`.
+    /// Drops the snapshots of outgoing state transfers that have been idle for longer than
+    /// `idle_max`.
     pub(super) fn drop_idle_snapshots(&mut self, now: Time, idle_max: Duration) {
         self.pinned.retain(|_, pinned| pinned.idle_time(now) <= idle_max);
     }
 
-    /// Drops the snapshot and the session number of a peer that has disconnected.
+    /// Forgets the outgoing state transfer to `peer`, which has disconnected: drops its snapshot
+    /// and its session number.
     pub(in crate::causal) fn forget_receiver(&mut self, peer: NodeId) {
         self.pinned.remove(&peer);
         self.peer_sessions.remove(&peer);
