@@ -45,11 +45,11 @@ pub struct Member {
     /// Whether the member votes. A non-voter gets the log, but does not count for majorities. It is
     /// a learner while the cluster has too few voters (thesis §4.2.1), and otherwise an observer.
     pub votes: bool,
-    /// Whether the member stays an observer even if the cluster has too few voters. If a voter has
-    /// this flag, the autopilot replaces it.
+    /// Whether the member must never be promoted automatically, even if the cluster has too few
+    /// voters. If a voter has this flag, the leader replaces it with another member.
     pub is_observer: bool,
-    /// The public key that the member joined with. It sends later keys to the other members
-    /// directly.
+    /// The public key that the member joined with. If the member changes its key, it sends the new
+    /// one directly to the other members, and this field keeps the old one.
     pub key: PublicKey,
 }
 
@@ -64,11 +64,12 @@ pub struct Configuration {
     removed: Vec<NodeId>,
     /// The number of voters that the cluster should have.
     seats: usize,
-    /// The cluster version, which all members support. Nothing of a later version is written or
-    /// sent.
+    /// The cluster version: the protocol version that all members support. Log entries and messages
+    /// that need a later version are not written or sent.
     version: u32,
     placement: VoterPlacement,
-    /// A cache of the members that vote, so that a step need not search through all observers.
+    /// The ids of the members that vote. Cached, so that counting a majority need not scan all
+    /// members, most of which may be observers.
     voters: Vec<NodeId>,
 }
 
@@ -106,7 +107,7 @@ pub enum Change {
     Add { node: NodeId, name: NodeName, key: PublicKey, is_observer: bool },
     /// Makes a learner a voter.
     Promote(NodeId),
-    /// Removes a member, or bans a node that was never a member.
+    /// Removes a member. If the node is not a member, this bans its id from joining.
     Remove(NodeId),
     /// Makes a voter an observer.
     Demote(NodeId),
@@ -126,8 +127,8 @@ impl Configuration {
             .with_voters_recomputed()
     }
 
-    /// Rebuilds the cached list of voters. Also clears `outgoing`, the voter that is to be demoted
-    /// next, if it no longer votes or the cluster no longer has too many voters.
+    /// Rebuilds the cached list of voters. Also cancels the planned demotion (`placement.outgoing`)
+    /// if it is obsolete: that member no longer votes, or the cluster has no surplus voter.
     fn with_voters_recomputed(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
         self.voters = voters.collect();
@@ -166,8 +167,8 @@ impl Configuration {
         self.get(node).is_some_and(|member| !member.votes && is_left_out)
     }
 
-    /// Whether `node` is a non-voter that is never promoted automatically, because its invitation
-    /// or its own `--observer` flag says so.
+    /// Whether `node` is a non-voter that is never promoted automatically. That is so if it was
+    /// invited as an observer, or runs with `--observer`.
     pub(crate) fn is_permanent_observer(&self, node: NodeId) -> bool {
         let has_declared = self.profile_of(node).voting.is_observer;
         self.get(node).is_some_and(|member| !member.votes && (member.is_observer || has_declared))
@@ -185,8 +186,9 @@ impl Configuration {
         self.is_voter_or_observer(node)
     }
 
-    /// Returns a configuration in which `node` is the only member, and votes. All other members and
-    /// the nodes in `more` count as removed. `None` if `node` is not a member.
+    /// Returns a configuration in which `node` is the only member and a voter, for disaster
+    /// recovery. All other members, and the further node ids in `more`, are marked as removed.
+    /// Returns `None` if `node` is not a member.
     pub fn only(&self, node: NodeId, more: impl Iterator<Item = NodeId>) -> Option<Self> {
         let others = self.members.keys().copied().chain(more).filter(|other| *other != node);
         let mut next = others.fold(self.clone(), |members, other| {
@@ -313,8 +315,8 @@ impl Configuration {
         Some(next.with_voters_recomputed())
     }
 
-    /// Returns this configuration without the non-voters `nodes`. One entry may remove many of
-    /// them, since that changes no majority.
+    /// Returns this configuration without the non-voters `nodes`. Unlike voters, many non-voters
+    /// may be removed at once, because they don't count for majorities.
     pub(crate) fn without_non_voters(&self, nodes: &[NodeId]) -> Self {
         assert!(!nodes.iter().any(|node| self.is_voter(*node)), "voters leave one at a time");
         let mut next = self.clone();
@@ -339,12 +341,14 @@ impl Configuration {
         self.placement.profiles.get(&node).unwrap_or(&DEFAULT)
     }
 
-    /// Returns this configuration with the `changed` profiles of some members.
+    /// Returns this configuration with new profiles (settings such as the zone) for the members in
+    /// `changed`.
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         for (node, profile) in &changed {
-            // An operator may have promoted a member that runs with `--observer`. Copying the flag
-            // each time would get that voter demoted again, so copy it only on a change.
+            // Copy a voter's `--observer` flag to its member record only when the flag changes. An
+            // operator may have promoted the member despite the flag. If every update of its
+            // settings copied the flag, the member would be demoted again.
             let is_observer = profile.voting.is_observer;
             if self.is_voter(*node) && is_observer != self.profile_of(*node).voting.is_observer {
                 next.members.entry(*node).and_modify(|member| member.is_observer = is_observer);
@@ -428,11 +432,11 @@ impl Configurations {
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
 
-    /// The member that was demoted by the last change of the voters, up to the configuration
-    /// `members`.
+    /// Finds the most recent change of the voters that led to the configuration `members`. If it
+    /// was a demotion, returns the demoted member.
     ///
-    /// `None` if that change was not a demotion, or the target number of voters has changed since.
-    /// Also `None` if the log no longer has the configuration before the change.
+    /// Returns `None` if the target number of voters has changed since, or if the log is compacted
+    /// too far to tell.
     pub(crate) fn last_demoted(&self, members: &Configuration) -> Option<NodeId> {
         let is_same =
             |other: &&Configuration| other.voters == members.voters && other.seats == members.seats;
@@ -454,8 +458,8 @@ impl Configurations {
         self.all.retain(|(at, _)| *at < index);
     }
 
-    /// Forgets the configurations that precede the one in use at `index`, after the log was dropped
-    /// up to there.
+    /// Forgets the old configurations after the log was compacted up to `index`. Keeps the one in
+    /// use at `index`, and all later ones.
     pub fn compact(&mut self, index: Index) {
         let obsolete = self.all.partition_point(|(at, _)| *at <= index).saturating_sub(1);
         self.all.drain(..obsolete);

@@ -19,12 +19,13 @@ use crate::time::{Time, millis};
 /// speed.
 pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// A leader's disk counts as slow only if it takes this many times as long as a majority of other
-/// voters, whose time includes the network.
+/// A leader's disk counts as slow only if it takes this many times longer to store an entry than a
+/// majority of followers does. The followers' time includes the network round trip.
 const SLOW_FACTOR: u32 = 4;
 
 /// A leader transfers its leadership once its disk has been slow for this many election timeouts.
-/// That time may pass in one sync, or add up over at least this many consecutive slow syncs.
+/// Either a single sync takes that long, or a series of slow syncs does in total. The same number
+/// is also the minimum length of such a series.
 const SLOW_TIMEOUTS: u32 = 3;
 
 /// The pause between two attempts at a leadership transfer that is not urgent, in election
@@ -48,8 +49,8 @@ impl<T: Copy + Ord> AckLatency<T> {
         self.timed.get_or_insert((sent, now));
     }
 
-    /// Records that the member has acknowledged everything up to `reached`. Returns the latency if
-    /// that includes the entry or heartbeat that is being timed.
+    /// Records that the member has acknowledged all entries (or heartbeats) up to `reached`. Only
+    /// one of them is timed at once; if that one is now acknowledged, returns its latency.
     pub(super) fn on_stored(&mut self, now: Time, reached: T) -> Option<Duration> {
         let (_, since) = self.timed.take_if(|(timed, _)| *timed <= reached)?;
         self.last = now.since(since);
@@ -112,9 +113,9 @@ impl Raft {
         }
     }
 
-    /// Returns the follower that stores entries fastest, and how long a majority of the voters
-    /// takes to store an entry without this leader. Only working voters with free disk space count;
-    /// `None` if too few of them exist for a majority.
+    /// At the leader: returns the fastest other voter, and the time that the other voters need to
+    /// store an entry on a majority. Voters that are unresponsive, stalled or short of disk space
+    /// are left out. Returns `None` if the rest are no majority.
     fn fast_majority(&self, now: Time) -> Option<(NodeId, Duration)> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();

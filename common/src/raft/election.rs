@@ -21,9 +21,9 @@ use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, S
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
-/// Caps the election timeout while this node has no leader and waits to shut down, as after a
-/// failed leadership transfer. The node may need a leader to replace it as a voter, and the daemon
-/// has only seconds to stop.
+/// The longest election timeout of a node that is waiting to shut down and has no leader, as after
+/// a failed leadership transfer. The node may be waiting for a leader to promote another voter in
+/// its place. The daemon has only seconds to stop, so the election must come quickly.
 const STOPPING_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 
 impl Raft {
@@ -44,8 +44,8 @@ impl Raft {
         }
     }
 
-    /// Whether this node may campaign: it must be a voter in good standing that supports the
-    /// cluster version, and must not be about to stop.
+    /// Whether this node may run for leader. It must be a voter, support the cluster version, and
+    /// not be about to stop. It also must not have been removed, or have a diverged state machine.
     pub(super) fn may_lead(&self) -> bool {
         self.configuration().is_voter(self.config.node)
             && self.standing == Standing::Good
@@ -126,8 +126,8 @@ impl Raft {
         if is_led && term >= self.term {
             return;
         }
-        // Ignore a pre-vote while this node's own term or vote is still being synced: the election
-        // that it takes part in is not over.
+        // Ignore a pre-vote while this node is still syncing its term or vote to disk. The node is
+        // then in the middle of an election, which a new one would disrupt.
         if ballot == Ballot::Pre && !self.is_vote_durable() {
             return;
         }
@@ -160,9 +160,11 @@ impl Raft {
         send(from, Message::Vote { term, ballot, granted }, when, effects);
     }
 
-    /// Withdraws this pre-candidate until its next timeout if `rival` has a newer log or a lower
-    /// id. Two pre-candidates whose requests cross would otherwise both win the pre-vote, and then
-    /// split the real vote. On a slow link, requests usually do cross.
+    /// Abandons this node's pre-vote, until its next election timeout, if `rival` has a newer log
+    /// or a lower id.
+    ///
+    /// This breaks the tie when two nodes start a pre-vote at the same time, which is common on
+    /// slow links. Otherwise both would win their pre-votes, and then split the real vote.
     fn defer_to(&mut self, rival: NodeId, last: EntryId) {
         let is_preferred = last > self.log.last() || rival < self.config.node;
         if is_preferred && let RaftRole::PreCandidate { is_withdrawn, .. } = &mut self.role {
@@ -241,9 +243,9 @@ impl Raft {
         }
     }
 
-    /// Schedules the next election after a short random pause if this candidate can no longer win,
-    /// because too many voters have refused or are disconnected. That happens when two candidates
-    /// ask at the same time (§5.2: "split votes").
+    /// Handles a split vote (Raft §5.2). If too many voters have refused or are disconnected, this
+    /// candidate can't win. It then retries after a short random pause, instead of a whole election
+    /// timeout.
     fn retry_if_split(&mut self, now: Time) {
         let RaftRole::Candidate { refusals, .. } = &self.role else { return };
         let is_reachable = |voter| voter == self.config.node || self.peers.contains_key(&voter);
@@ -259,8 +261,8 @@ impl Raft {
         let last = self.log.last().index;
         let others = self.configuration().members().map(|(node, _)| node);
         let others = others.filter(|node| *node != self.config.node);
-        // The new leader has not heard from any member as leader yet. It allows the voters a whole
-        // election timeout to answer.
+        // Start with no record of contact with any member. The new leader does not step down for
+        // that: the voters get a whole election timeout to answer.
         let progress: BTreeMap<_, _> =
             others.map(|node| (node, FollowerProgress::new(now, last))).collect();
         self.role = RaftRole::Leader(Box::new(LeaderState {
@@ -318,8 +320,8 @@ impl Raft {
         }
     }
 
-    /// The election timeout that applies to the current leader. It is longer than the configured
-    /// one if the leader has a longer heartbeat interval.
+    /// The election timeout to use while following the current leader. If that leader sends
+    /// heartbeats less often than this node would, the timeout is longer than the configured one.
     pub(super) fn leader_timeout(&self) -> Duration {
         let RaftRole::Follower { leader: Some(leader) } = &self.role else {
             return self.config.election_timeout;

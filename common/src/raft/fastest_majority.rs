@@ -14,6 +14,8 @@ use crate::raft::{Raft, RaftRole, RaftTimer};
 use crate::time::Time;
 
 /// A leader counts as busy once it has sent a member this many messages since the last heartbeat.
+/// It then batches further entries for that member, unless the member is in the fastest majority of
+/// voters.
 pub(super) const BUSY_MESSAGES: u32 = 8;
 
 /// A busy leader sends new entries at once only to the fastest majority of voters. The other
@@ -22,13 +24,15 @@ pub(super) const BUSY_MESSAGES: u32 = 8;
 pub(super) const HOLD_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Raft {
-    /// Returns the members that the leader sends to in this flush. Sets the timer for the members
-    /// whose entries are held back.
+    /// Returns the members to which the leader sends new entries right now. Under load these are
+    /// only the fastest majority of voters. A timer is set for the others, which get the entries a
+    /// little later, in larger batches.
     pub(super) fn choose_members(&mut self, now: Time) -> Vec<NodeId> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let is_urgent = leader.must_send_held_back || leader.transfer.is_some();
         let voters = self.configurations.latest();
-        // The leader counts itself among the fastest majority only if its own disk is fast.
+        // Count how many followers must get new entries at once for a quick commit. That is a
+        // majority, minus one if the leader votes and its own disk is fast.
         let is_fast =
             voters.is_voter(self.config.node) && leader.disk.delay.at(now) < HOLD_TIME_MAX;
         let needed = voters.majority() - usize::from(is_fast);

@@ -31,9 +31,9 @@ use crate::time::Time;
 /// still fits into one network frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
-/// The most bytes of entries in one of the leader's pipelined messages. The limit is low because no
-/// heartbeat can overtake a message that is being sent; this size takes a quarter of a second at 2
-/// Mbit/s.
+/// The most bytes of entries in one pipelined AppendEntries message. It is small because a large
+/// message would delay the heartbeats queued behind it. At 2 Mbit/s, this size takes a quarter of a
+/// second.
 const STREAMED_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
@@ -55,8 +55,9 @@ impl Raft {
         }
     }
 
-    /// Transfers leadership if this leader has been short of disk space for a while, and the best
-    /// successor has space and all entries.
+    /// Transfers leadership if this leader is short of disk space, after a short wait in which a
+    /// snapshot may free some. Does so only if the preferred successor has free space and the whole
+    /// log.
     pub(super) fn transfer_if_disk_full(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let is_new = now.since(leader.had_space_at) < SNAPSHOT_TIME;
@@ -71,7 +72,8 @@ impl Raft {
             })
         };
         if let Some(successor) = self.best_successor(now).filter(is_better) {
-            // If the successor does not take over, this node stays leader and keeps serving reads.
+            // Trying is safe: if the transfer fails, this node stays leader and keeps serving
+            // reads.
             self.begin_transfer(now, Some(successor), effects);
         }
     }
@@ -89,8 +91,9 @@ impl Raft {
         self.check_spaces(now, self.configuration(), |free_space| free_space == FreeSpace::Free)
     }
 
-    /// Whether this node leads, and its own disk is full or too many voters' disks are full to
-    /// leave a majority. A disk is full when only its emergency reserve is left.
+    /// At the leader: whether full disks keep it from committing writes. Either its own disk is
+    /// full, or the voters with space are no majority. A disk is full when only its emergency
+    /// reserve is left. Always `false` on other nodes.
     pub fn is_any_full(&self, now: Time) -> bool {
         self.check_spaces(now, self.configuration(), |free_space| !free_space.is_full()).is_err()
     }
@@ -148,8 +151,8 @@ impl Raft {
         Err(format!("no majority can store writes: disk full on {}", names.join(", ")))
     }
 
-    /// Checks that the cluster has disk space for writes. A follower relies on the leader's last
-    /// message.
+    /// Checks that the cluster has disk space for writes. The leader checks its own disk and the
+    /// voters' reports. A follower uses the result that the leader sent in its last message.
     pub(crate) fn has_space_for_writes(&self, now: Time) -> Result<(), String> {
         if self.leads() || self.leader().is_none() || self.leader_has_space {
             return self.check_disks(now);
@@ -163,17 +166,19 @@ impl Raft {
         self.free_space.is_full() && !self.leads() && self.last_applied < self.leader_commit
     }
 
-    /// The size of the entries that this node last rejected because its disk was full; 0 if its log
-    /// or term has changed since. The node needs this much space, because the leader resends the
-    /// entries as soon as any space is free.
+    /// The disk space, in bytes, that this node needs for the entries that it last rejected because
+    /// its disk was full. The leader will send those entries again, so this much must be freed.
+    /// Returns 0 if the log or the term has changed since the rejection.
     pub(crate) fn lacked_bytes(&self) -> u64 {
         let (term, index, bytes) = self.rejected_entries;
         if term == self.term && index == self.log.last().index.next() { bytes } else { 0 }
     }
 
-    /// Whether this node has disk space for a received entry; if so, counts that space as used. A
-    /// full disk may use its emergency reserve for the entry, but only while the leader reports
-    /// that the cluster has no space.
+    /// Whether this node has disk space for an entry received from another member. If so, deducts
+    /// the entry's size from the free space.
+    ///
+    /// A node with a full disk normally rejects entries. But if `cluster_has_space` is false, the
+    /// majority may need this node, so it stores the entry in its disk's emergency reserve.
     pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
         let is_taken =
@@ -191,9 +196,10 @@ pub(super) fn cost(bytes: usize) -> u64 {
     (bytes + FRAME_BYTES) as u64
 }
 
-/// The entries to send to a member next. A member with a full disk gets none, unless the cluster as
-/// a whole has no space. It then gets those that fit into its disk's emergency reserve, since a
-/// majority may need it.
+/// Returns the entries to send to a member next.
+///
+/// A member with a full disk normally gets none. But if `cluster_has_space` is false, the majority
+/// may need that member, so it gets the entries that fit into its disk's emergency reserve.
 pub(super) fn entries_for(
     progress: &FollowerProgress,
     log: &Log,

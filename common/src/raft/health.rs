@@ -44,8 +44,8 @@ use crate::time::Time;
 /// lagging members.
 const VERSION: u32 = 3;
 
-/// How often this node's health is reviewed while it can change without any input, as during a
-/// sync.
+/// The interval at which a timer rechecks this node's health while time alone can change it. For
+/// example, a running disk sync counts as hung once it has taken too long.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time that a healthy member may take to catch up with the leader after an election or its own
@@ -62,14 +62,15 @@ pub(super) struct HealthMonitor {
     /// Since when this node has been leading without a majority that has caught up.
     no_majority_since: Option<Time>,
     is_over_quota: bool,
-    /// Whether this node is still busy applying committed entries. Its health check counts that as
-    /// progress, however long it takes.
+    /// Whether the state machine is still busy applying committed entries. Meanwhile the node does
+    /// not count as stalled, however long that takes.
     is_applying: bool,
     blocker: Option<WriteStallCause>,
     impairments: Impairments,
-    /// The cache key of the list of members to which this node has no link: the log entry of the
-    /// configuration, and whether this node led. `None` if the links have changed, so that the list
-    /// must be rebuilt.
+    /// Tells whether `impairments.unreached`, the cached list of members that this node is not
+    /// connected to, is still valid. Holds the id of the configuration for which the list was
+    /// built, and whether this node was the leader then. `None` forces a rebuild after a connection
+    /// has changed.
     links_listed_for: Option<(EntryId, bool)>,
 }
 
@@ -86,8 +87,8 @@ impl HealthMonitor {
         self.on_links_changed();
     }
 
-    /// Invalidates the list of missing links, because this node's links or its knowledge of the
-    /// leader's links have changed.
+    /// Forces a rebuild of the cached list of members that this node is not connected to. Call it
+    /// when this node's connections change, or when it learns which members the leader can't reach.
     pub(super) fn on_links_changed(&mut self) {
         self.links_listed_for = None;
     }
@@ -114,26 +115,28 @@ impl Raft {
         self.report_of(member).progress
     }
 
-    /// Whether this node has caught up since its start or its last interruption.
+    /// Whether this node has caught up with the leader since it started. Becomes false again after
+    /// the node was suspended, leaderless or unable to apply entries for long, until it catches up
+    /// again.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.health.gauge.has_caught_up()
     }
 
-    /// Whether this node has not caught up yet, but has had no time to: it knows no leader, or has
-    /// known one only briefly.
+    /// Whether it is too early to expect this node to have caught up with the log: it knows no
+    /// leader, or has only just found one. False once it has caught up.
     pub(crate) fn is_settling(&self) -> bool {
         let is_recent = |since| self.health.reviewed.since(since) < SETTLING_TIME;
         !self.has_caught_up() && self.health.led_since.is_none_or(is_recent)
     }
 
-    /// Whether this node's state may be older than the leader's by more than a moment.
+    /// Whether this node's state may be behind the leader's by more than the normal replication
+    /// delay (100 ms).
     pub(crate) fn may_lag(&self, now: Time) -> bool {
         self.health.gauge.may_lag(now) || self.free_space.is_full()
     }
 
-    /// Whether this node had been without a leader for more than a moment when it last checked its
-    /// health. If so, it may have missed committed entries without knowing, even if it has a leader
-    /// now.
+    /// Whether this node may have missed committed entries without knowing, because it has had no
+    /// leader for 100 ms or more. Stays true after a leader is found, until the next health check.
     pub(crate) fn was_leaderless(&self, now: Time) -> bool {
         self.health.gauge.was_leaderless(now)
     }
@@ -152,7 +155,8 @@ impl Raft {
         self.report_of(self.leader()?).obstacle
     }
 
-    /// Whether a member is this node, or is connected and supports the messages of version 3.
+    /// Whether `member` is connected and runs a release that sends health reports (cluster version
+    /// 3 or later). Always true for this node itself.
     pub(crate) fn sends_reports(&self, member: NodeId) -> bool {
         self.supports(member, VERSION)
     }
@@ -168,8 +172,9 @@ impl Raft {
         }
     }
 
-    /// Sends a message if the peer supports `version`, even if the cluster's upgrade to that
-    /// version is not finalized. Only for messages that leave nothing in the log.
+    /// Sends `message` if the peer's release supports the cluster version `version`, even if the
+    /// cluster as a whole still runs an older version. Use it only for messages that never lead to
+    /// a log entry, since older members could not read that entry.
     pub(super) fn send_on_link(
         &self,
         version: u32,
@@ -182,7 +187,8 @@ impl Raft {
         }
     }
 
-    /// Records whether this node's quota is used up. Only a leader reports that to its peers.
+    /// Records whether this node's storage quota for keys and history is used up. If this node is
+    /// the leader, its health report then says that writes are refused.
     pub(crate) fn note_quota(&mut self, is_used_up: bool) {
         self.health.is_over_quota = is_used_up;
     }
@@ -200,8 +206,9 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            // No leader promotes a member that is catching up. So a node that must not become a
-            // voter never reports that it has caught up.
+            // A node that must not become a voter (`--observer`) reports "catching up" at best.
+            // That keeps the leader from promoting it, because only members that have caught up are
+            // promoted.
             let least = if self.avoids_promotion() {
                 MemberProgress::CatchingUp
             } else {
@@ -221,11 +228,12 @@ impl Raft {
         self.health.is_applying = is_applying;
     }
 
-    /// Measures and reports this node's progress, at the end of each batch.
+    /// Updates this node's health (caught up, catching up or stalled), and sends it to the peers
+    /// that need a new report. Called after each batch of events.
     pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
         let led_in = self.leader().map(|_| self.term);
-        // Committed entries are normally applied right away, so count them as applied. The
-        // exception is when the state machine has reported that it is still busy.
+        // Count committed entries as applied, because that normally happens right away. Use the
+        // real applied index only if the state machine has reported a backlog.
         let committed = self.commit_index;
         let applied = if self.health.is_applying { self.last_applied } else { committed };
         if self.health.is_applying {
@@ -329,8 +337,9 @@ impl Raft {
         }
     }
 
-    /// Appends a no-op entry, so that the leader sees which members' disks work before it changes
-    /// the voters. The caller has checked that this node leads.
+    /// Appends a no-op entry to test the members' disks: a member that acknowledges it can still
+    /// write. The leader does this before it changes the voters. The caller has checked that this
+    /// node leads.
     pub(crate) fn append_trial(&mut self, effects: &mut Effects) -> Index {
         let entry = Entry { term: self.term, payload: Payload::Noop };
         self.free_space.take(cost(entry.bytes()));

@@ -49,7 +49,8 @@ impl Raft {
         }
     }
 
-    /// Checks that `configurations` has exactly the configuration entries of the log.
+    /// Checks that the cached list `self.configurations` matches the configuration entries in the
+    /// log.
     fn check_configurations(&self) {
         let base = self.log.base().index;
         let last = self.log.last().index;

@@ -11,8 +11,9 @@ use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
-/// The deadline of a leadership transfer is extended by this many times the target's latency for
-/// storing an entry. The target needs that time to sync the last entries, and then its own vote.
+/// A leadership transfer gets extra time for a slow target: this number times the target's latency
+/// for storing an entry. The target must sync the last entries, and then its own vote, before it
+/// can win.
 const DELAYS_MAX: u32 = 3;
 
 /// A leadership transfer that is under way.
@@ -73,8 +74,8 @@ impl Raft {
         matches!(&self.role, RaftRole::Leader(leader) if leader.transfer.is_some())
     }
 
-    /// Whether this node is shutting down and has nothing left to wait for: neither its replacement
-    /// as a voter, nor its peers' confirmation of the shutdown.
+    /// Whether this node is in the last phase of its shutdown. It no longer waits to be replaced as
+    /// a voter, or for its peers to confirm the shutdown.
     pub(crate) fn is_retiring(&self) -> bool {
         self.is_retiring
     }

@@ -58,15 +58,16 @@ impl Entry {
     }
 }
 
-/// The part of the Raft log that is in memory: the entries after its [base](Self::base).
+/// The part of the Raft log that is in memory. It starts after the [base](Self::base), which is the
+/// last entry that was dropped from memory.
 ///
-/// Invariants: terms never decrease; each entry's `end` exceeds the previous one by the entry's
-/// size.
+/// Invariants: terms never decrease; each entry's `end` is the running total of the entry sizes, up
+/// to and including that entry.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     base: EntryId,
-    /// The total size in bytes of the entries that were dropped from memory. Each entry's running
-    /// total `end` counts on from here.
+    /// The total size in bytes of the entries that were dropped from memory. It is the byte offset
+    /// of the first entry in `entries`.
     start: u64,
     entries: VecDeque<StoredRaftEntry>,
 }
@@ -180,8 +181,8 @@ impl Log {
         self.base = base;
     }
 
-    /// Drops the oldest entries until the log takes at most `bytes_kept`, but none after `index`.
-    /// The entries up to `index` must have been applied.
+    /// Frees memory by dropping the oldest entries, until at most `bytes_kept` bytes remain. Never
+    /// drops an entry after `index`. The caller must have applied the entries up to `index`.
     pub fn release(&mut self, index: Index, bytes_kept: usize) {
         self.compact(self.base_after_release(index, bytes_kept));
     }
@@ -205,8 +206,8 @@ impl Log {
         }
     }
 
-    /// The index of the last entry up to `index` whose term is at most `term`. The search stops at
-    /// the base.
+    /// Searches backwards from `index` for an entry whose term is at most `term`, and returns its
+    /// index. Does not search further back than the last entry that was dropped from memory.
     pub fn last_up_to_term(&self, index: Index, term: Term) -> Index {
         let mut at = index.min(self.last().index);
         while at > self.base.index && self.term_at(at).is_some_and(|t| t > term) {

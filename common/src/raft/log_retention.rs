@@ -18,13 +18,14 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 
-/// A lagging member is sent the existing snapshot unless that is too old. It can count as too old
-/// only once the entries applied after it exceed the size of a new snapshot divided by this number.
+/// Limits how outdated a snapshot may be when it is sent to a lagging member. The leader takes a
+/// fresh one instead only if the entries applied since exceed `snapshot size / OLD_SNAPSHOT_PARTS`
+/// bytes.
 const OLD_SNAPSHOT_PARTS: u64 = 8;
 
 impl Raft {
-    /// The index after which entries are kept in memory for the slowest member that is catching up;
-    /// `None` if no member needs any.
+    /// The log entries after the returned index must stay in memory, because a member that is
+    /// catching up still needs them. `None` if no entries need to be kept for that.
     pub(super) fn retained_after(&self) -> Option<Index> {
         let advances = |member: NodeId| self.progress_of(member) < MemberProgress::Stalled;
         let mut positions: Vec<_> = self
@@ -34,8 +35,9 @@ impl Raft {
             .map(|(_, at)| at)
             .collect();
         if let RaftRole::Leader(leader) = &self.role {
-            // Keep entries for the members that advance, and for those that are loading a snapshot.
-            // The latter receive no entries meanwhile, so they may wrongly report a stall.
+            // Keep entries for the members that are not stalled. Also keep them for a member that
+            // is loading a snapshot: it gets no entries during that time, so it may wrongly report
+            // that it is stalled.
             let members = leader.progress.iter().filter(|(id, progress)| {
                 advances(**id) || progress.is_taking_snapshot() && self.is_connected(**id)
             });
@@ -49,19 +51,21 @@ impl Raft {
             .min()
     }
 
-    /// The most bytes of log entries kept in memory for a member that is catching up: about 1.5
-    /// times the size of a snapshot, if memory allows.
+    /// The most bytes of log entries that are kept in memory for a member that is catching up:
+    /// about 1.5 times the size of a snapshot, if memory allows.
     ///
-    /// While a slow member receives a snapshot, the cluster may write almost as many bytes of new
-    /// entries. The extra half covers the time to write and load the snapshot.
+    /// After a snapshot, a member needs the entries that were written during its transfer. On a
+    /// slow link, these may be almost as large as the snapshot. The other 0.5 is for the entries
+    /// written while the snapshot is saved and loaded.
     fn retained_bytes_max(&self) -> u64 {
         let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);
         (snapshot / 2 * 3).saturating_add(self.config.log_kept_bytes as u64).min(spare)
     }
 
-    /// Whether so much was applied since the last snapshot that a member should wait for a new one.
-    /// Only entries applied after the snapshot was complete count, so a new snapshot is never old.
+    /// Whether the last snapshot is so outdated that a lagging member should get a fresh one
+    /// instead. Its age is measured in bytes of entries applied since it was finished, so a
+    /// snapshot that took long to write is not outdated at once.
     pub(super) fn is_snapshot_old(&self) -> bool {
         let since = self.log.bytes_behind(self.snapshots.finished_at);
         let applied = since.saturating_sub(self.unapplied_bytes());

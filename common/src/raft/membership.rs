@@ -50,8 +50,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether this node leads, and now is a good time for a change that is not urgent and does not
-    /// affect the voters.
+    /// Whether this leader may now propose a routine configuration change that leaves the voters
+    /// alone, such as recording a member's zone. False on other nodes.
     pub(super) fn may_reconfigure(&self, now: Time) -> bool {
         self.check_change().is_ok()
             && !self.is_transferring()
@@ -96,12 +96,12 @@ impl Raft {
         id
     }
 
-    /// Proposes to ban a node that other members treat as a member, although it is not in the
-    /// configuration. That happens if a removed member has introduced the node to a member that had
-    /// not heard of the removal.
+    /// Proposes to ban `node`, which some members treat as a member although it is not in the Raft
+    /// configuration. For example, a removed member has introduced `node` to a member that did not
+    /// know of the removal.
     ///
-    /// A real member can't be banned by mistake: if this leader's log lacks a member, the leader is
-    /// already deposed and can't commit the ban.
+    /// This can't ban a real member. If one is missing from this leader's log, a newer leader has
+    /// added it, so this leader can't commit anything.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
         if self.configuration().get(node).is_none()
             && self.check_change().is_ok()
@@ -122,8 +122,8 @@ impl Raft {
                 && leader.progress.get(&member).is_some_and(|p| p.is_active(now, timeout))
     }
 
-    /// Whether a connected voter has not answered this leader yet, but may just have had no time
-    /// to: the leadership is younger than an election timeout.
+    /// Whether this node is a new leader that still expects the first answer from a connected
+    /// voter. False once it has led for an election timeout.
     pub fn is_yet_to_hear(&self, now: Time) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let is_unheard = |voter: NodeId| {
@@ -144,10 +144,11 @@ impl Raft {
             && configuration.is_majority(|voter| self.is_working(now, voter))
     }
 
-    /// Whether the demotion of `member` is in the log but not committed. Until the commit, the
-    /// leader sends the member no entries, to keep elections possible. If the member had the
-    /// demotion in its log, it could not be elected, and would refuse to vote for any candidate
-    /// without that entry.
+    /// Whether the demotion of the voter `member` is in the log, but not committed yet.
+    ///
+    /// The leader sends such a member no entries until the commit. Otherwise a crash of the leader
+    /// could block elections: the member could not run for leader, being demoted in its own log. It
+    /// would also refuse to vote for the others, if their logs lack the demotion.
     pub(super) fn is_losing_vote(&self, member: NodeId) -> bool {
         !self.configuration().is_voter(member)
             && self.configurations.at(self.commit_index).is_voter(member)
@@ -164,13 +165,15 @@ impl Raft {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
         self.review_placement();
-        // Notify the removed nodes, which then stop for good. The removal must be durable first: if
-        // this node alone is a majority, `when` delays the message until its disk has synced.
+        // Notify the removed nodes, which then shut down permanently. They must not do so before
+        // the removal is durable. If this node is the only voter, `when` therefore holds the
+        // message back until its disk has synced.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
             self.send_if_connected(*node, Message::Removed, when, effects);
         }
         if configuration.is_removed(self.config.node) {
-            // "... steps down once it has committed the Cnew" (thesis §4.2.2).
+            // A leader that has removed itself "steps down once it has committed the Cnew", which
+            // is the new configuration (thesis §4.2.2).
             if self.leads() {
                 self.become_follower(now, self.term, None, effects);
             }

@@ -39,7 +39,8 @@ pub enum Message {
     Vote {
         /// The voter's term; in a granted pre-vote, the term of the request.
         term: Term,
-        /// Copied from the request.
+        /// The kind of vote that was requested: a pre-vote, a regular election, or an election for
+        /// a leadership transfer.
         ballot: Ballot,
         granted: bool,
     },
@@ -63,38 +64,42 @@ pub enum Message {
     /// All members have the committed entries up to this index, so the receiver may drop them from
     /// memory.
     Everywhere(Index),
-    /// The leader directs an observer to get its entries from this member, its feeder. The leader
-    /// may name itself.
+    /// The leader tells an observer which member will relay the log to it. If the leader names
+    /// itself, it sends the entries directly.
     FeedFrom(NodeId),
     /// An observer asks its feeder (the member that relays the log to it) for the committed entries
     /// after this index. The feeder answers as soon as it has any.
     Hungry(Index),
-    /// Committed entries that a member relays to an observer, in answer to `Hungry`. The term is
-    /// the sender's. The list is empty if the sender has dropped the entries from memory or, from
-    /// cluster version 2 on, has already sent them.
+    /// Committed entries that a member relays to an observer, in answer to the observer's request
+    /// (`Hungry`). The term is the sender's.
+    ///
+    /// Has no entries if the sender no longer has them in memory. From cluster version 2 on, it
+    /// also has none if they were already sent.
     Fed(Append),
-    /// The leader's heartbeat, which feeders pass down the tree of observers. From cluster version
-    /// 2 on.
+    /// A heartbeat of the leader that reaches observers indirectly: each member passes it on to the
+    /// observers to which it relays the log. From cluster version 2 on.
     Relayed(Relayed),
-    /// An observer tells the member that relays the log to it to stop, and to forget which entries
-    /// it has sent. From cluster version 2 on.
+    /// An observer cancels its request for relayed log entries. The receiver stops sending, and
+    /// forgets what it has sent, so a new request starts afresh. From cluster version 2 on.
     Sated,
-    /// An observer reports to the leader that this member, which should relay the log to it, sends
-    /// nothing. `None` means that the observer hears from nobody. From cluster version 2 on.
+    /// An observer complains to the leader that the given member fails to relay the log to it.
+    /// `None` means that the observer hears from nobody. From cluster version 2 on.
     Unfed(Option<NodeId>),
     /// The sender's health report. Sent only to peers that support cluster version 3.
     Health(HealthReport),
-    /// The sender offers to become the leader. Either the current leader is outside the preferred
-    /// zone, or it can't reach a majority that can store writes. The sender can reach such a
-    /// majority. Sent only to peers that support cluster version 3.
+    /// The sender offers to take over the leadership, and can reach a majority that can store
+    /// writes. It offers this if the leader can't reach such a majority, or if the sender is in the
+    /// zone preferred for leaders and the leader is not. Sent only to peers that support cluster
+    /// version 3.
     Volunteer,
-    /// An observer reports to the leader that it has links only to these members, so only they can
-    /// feed it. Sent only to peers that support cluster version 3.
+    /// An observer tells the leader which members it is connected to. The leader then picks one of
+    /// these to relay the log to it. Sent only to peers that support cluster version 3.
     Reaches(Vec<NodeId>),
     /// The sender is about to stop. From cluster version 3 on.
     Stopping,
-    /// How long each absent member has been absent. The leader sends this to the voters, and a
-    /// voter to a new leader. From cluster version 3 on.
+    /// How long each listed member has been down or behind. The leader sends this to the voters,
+    /// and they pass it on to the next leader, so the times survive a leader change. From cluster
+    /// version 3 on.
     Absent(Vec<(NodeId, MemberAbsence)>),
     /// The sender asks the leader to record the sender's settings, such as its zone, in the
     /// cluster's configuration. From cluster version 3 on.
@@ -108,8 +113,9 @@ pub enum Message {
     /// How often each of these members has failed recently. Sent only to peers that support cluster
     /// version 4.
     Failures(Vec<(NodeId, u32)>),
-    /// For each listed member: how often it has failed recently, and the time since its last
-    /// failure. `uptime` is the sender's. Sent only to peers that support cluster version 5.
+    /// The recent failures of members, as known to the sender. `counts` holds
+    /// `(member, number of failures, time since the last one)`. `uptime` is how long the sender has
+    /// been running. Sent only to peers that support cluster version 5.
     AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
     /// The health report of a member with a slow disk or missing links. Sent only to peers that
     /// support cluster version 5.
@@ -154,8 +160,8 @@ impl HealthReport {
 pub struct Impairments {
     /// Whether the member's syncs take longer than a second.
     pub(super) is_disk_slow: bool,
-    /// The voters, and the non-voters that could be promoted, to which the reporting member has no
-    /// connection. Empty unless that member is a voter and does not lead.
+    /// The members to which the sender of this report has no connection. Lists only voters, and
+    /// non-voters that could be promoted. Empty if the sender is the leader or a non-voter.
     pub(super) unreached: Vec<NodeId>,
 }
 
@@ -171,7 +177,8 @@ pub(crate) enum WriteStallCause {
     Quota,
 }
 
-/// A heartbeat of the leader that feeders pass on to their observers.
+/// A heartbeat of the leader that reaches observers indirectly: each member passes it on to the
+/// observers to which it relays the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relayed {
     /// The leader's term.
@@ -202,11 +209,13 @@ pub struct Append {
     pub entries: Vec<Entry>,
     /// The sender's commit index.
     pub commit: Index,
-    /// The leader's latest heartbeat round, whose acknowledgement confirms reads (thesis §6.4). A
-    /// leader never begins the same round twice in a term.
+    /// The sequence number of the leader's latest heartbeat; it only grows within a term. The
+    /// follower echoes it, so that the leader can confirm its leadership for linearizable reads
+    /// (thesis §6.4).
     pub round: u64,
-    /// Whether the cluster has disk space for writes. If not, the majority may need a member whose
-    /// disk is full, so that member stores the entries in its disk's emergency reserve.
+    /// Whether the leader and a majority have disk space for writes. If false, a member with a full
+    /// disk stores these entries in its emergency reserve, because the majority may need that
+    /// member.
     ///
     /// Don't rename this field or [`Appended::room`]: they are released API, and Rust has no
     /// aliases for fields.
@@ -230,7 +239,9 @@ pub struct Appended {
 }
 
 impl Message {
-    /// Whether the term in this message is credible to a receiver whose own term is `term`.
+    /// Whether this message's term is at most 2^32 ahead of the receiver's own `term`. A larger
+    /// jump can only come from a faulty peer, and could make the term overflow. True for messages
+    /// without a term.
     pub fn is_believable(&self, term: Term) -> bool {
         let theirs = match self {
             Self::RequestVote { term, .. } | Self::Vote { term, .. } => *term,

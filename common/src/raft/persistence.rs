@@ -12,7 +12,8 @@ use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
 
-/// An election waits for slow disks for at most so many additional election timeouts.
+/// After a slow sync of its vote, a node extends its election timer, so that voters with slow disks
+/// have time to answer. This caps the extension, in election timeouts.
 const VOTING_TIMEOUTS_MAX: u32 = 5;
 
 /// The changes of Raft's persistent state that have not been handed to the write-ahead log yet.
@@ -64,8 +65,8 @@ impl Raft {
         self.unsaved.from.map_or(0, |from| self.log.bytes_behind(from.previous()))
     }
 
-    /// The number of log entries that have not been handed to the write-ahead log yet; `None` while
-    /// a new term or vote is not durable.
+    /// The number of log entries that have not been handed to the write-ahead log yet. Returns
+    /// `None` instead if a new term or vote is also waiting to become durable.
     pub(crate) fn unsaved_entries(&self) -> Option<u64> {
         let count = |from: Index| self.log.last().index.next().0.saturating_sub(from.0);
         self.is_vote_durable().then(|| self.unsaved.from.map_or(0, count))
@@ -86,12 +87,14 @@ impl Raft {
         self.log.bytes_behind(self.durable)
     }
 
-    /// Whether so many bytes wait for the background sync that a leader must not append more.
+    /// Whether the log entries that are not synced to disk yet have reached their size limit, so
+    /// that a leader must stop appending. Always false unless syncs run in the background.
     pub(crate) fn is_backlog_full(&self) -> bool {
         self.has_writer && self.unsynced_bytes() >= UNSYNCED_BYTES_MAX as u64
     }
 
-    /// Makes the next batch save the commit index, even if nothing else has changed.
+    /// Forces the next write to the write-ahead log, so that the commit index is saved even if
+    /// nothing else has changed.
     pub(crate) fn save_commit(&mut self) {
         self.unsaved.vote = true;
     }
@@ -120,12 +123,12 @@ impl Raft {
         self.is_term_durable() && self.saved.voted_for == self.voted_for
     }
 
-    /// Which disk sync a message or reply must wait for if it promises that this node's Raft state
-    /// is durable. `is_postponed` means that the flush just now has left the unsaved changes to a
-    /// later one.
+    /// Returns the disk sync after which this node's Raft state is durable. Messages and replies
+    /// that rely on that state must wait for it. Call this after a flush; `is_postponed` means that
+    /// the flush could not save, because an earlier sync was still running.
     ///
-    /// Changes that a flush makes after it has saved need no wait, because nothing that it sends
-    /// promises them.
+    /// Otherwise, unsaved changes are ignored. The flush made them after saving, and none of its
+    /// messages relies on them.
     pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -174,8 +177,8 @@ impl Raft {
         }
     }
 
-    /// Limits the durable position and the running sync to `index`, because later entries were
-    /// removed from the log.
+    /// Called when the log was truncated after `index`. Ensures that no later index counts as
+    /// durable, either now or when the running disk sync finishes.
     pub(super) fn limit_durable_to(&mut self, index: Index) {
         self.durable = self.durable.min(index);
         if let Some(syncing) = &mut self.syncing {
@@ -189,9 +192,9 @@ impl Raft {
         self.end_sync(now, effects);
         self.health.on_synced(now);
         effects.release_durable_events();
-        // This node's vote, or its request for votes, could not be sent until this sync ended. So
-        // restart the election timer. Add the time of two syncs, because each other voter may have
-        // to finish a running sync before it syncs its vote.
+        // If this sync has made a vote durable, restart the election timer: the vote or the vote
+        // requests are only sent now. Extend the timer by twice this sync's duration, since another
+        // voter may need to finish one sync and then sync its own vote.
         if was_voting && self.leader().is_none() && self.standing != Standing::Removed {
             self.restart_election_timer(
                 now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),

@@ -34,8 +34,8 @@ use crate::term::Index;
 use crate::time::{Time, millis};
 
 /// Before it changes the voters, the leader tests the members' disks by waiting until they store a
-/// log entry. After this time, it picks a newer entry. A working member needs at most two syncs,
-/// each shorter than [`HANG_TIME`].
+/// log entry. A test expires after this time, and is repeated with a newer entry. That is enough
+/// for a working disk, which needs at most two syncs, each shorter than [`HANG_TIME`].
 const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
 
 /// The state that every member keeps for the autopilot.
@@ -53,7 +53,8 @@ pub(super) struct Placement {
 /// The state that a leader keeps between two decisions of the autopilot.
 #[derive(Debug, Default)]
 pub(super) struct Steering {
-    /// Whether the autopilot must decide again, because its inputs may have changed.
+    /// Whether the leader must reconsider which members should vote and lead, because something
+    /// relevant may have changed, such as a member's health.
     is_due: bool,
     volunteer: Option<NodeId>,
     /// The log entry that members must store, to prove that their disks work, before the leader
@@ -63,7 +64,7 @@ pub(super) struct Steering {
     committed: (Index, Time),
     /// The observers that are to be promoted.
     pub(super) successors: Vec<NodeId>,
-    /// The observer for which this leader has last demoted a voter.
+    /// The observer that this leader meant to promote when it last demoted a voter to make way.
     tried_successor: Option<NodeId>,
     /// Whether some voters are delaying their shutdown until other members have replaced them as
     /// voters.
@@ -102,7 +103,7 @@ impl Raft {
         decide(&self.facts(now, self.configuration())).pending.map(|pending| pending.to_string())
     }
 
-    /// Whether this leader would promote a member of `zone` to voter, if `members` were the
+    /// Whether the autopilot would eventually promote a non-voter in `zone`, if `members` were the
     /// cluster's configuration.
     pub(crate) fn lacks_voter_in(
         &self,
@@ -113,9 +114,10 @@ impl Raft {
         successors_in_time(&self.facts(now, members)).any(|successor| successor.zone == zone)
     }
 
-    /// Called when the configuration at `index` is applied. If it removes a voter so that a new
-    /// node can join under the same name, reserves the vacant voter position for that node.
-    /// `joining_as` returns the nodes that have asked to join under a given name.
+    /// Keeps a voter's position free for its replacement, a new node that joins under the same
+    /// name. Called when the configuration at `index` is applied; has an effect only if that
+    /// configuration removes such a voter. `joining_as` returns the nodes that have asked to join
+    /// under a given name.
     pub(crate) fn reserve_seat(
         &mut self,
         now: Time,
@@ -126,7 +128,8 @@ impl Raft {
         self.placement.reservations.on_applied(now, change, joining_as);
     }
 
-    /// Makes the leader run the autopilot again at the end of this batch.
+    /// Makes the leader reconsider which members should vote and lead, at the end of the current
+    /// batch of events.
     pub(super) fn review_placement(&mut self) {
         if let RaftRole::Leader(leader) = &mut self.role {
             leader.steering.is_due = true;
@@ -144,8 +147,8 @@ impl Raft {
             return;
         }
         steering.trial.take_if(|(_, since)| now.since(*since) > TRIAL_TIME_MAX);
-        // Record new profiles first, so that the autopilot does not decide on a member's outdated
-        // zone.
+        // First record the members' changed settings in the configuration, so that voters are not
+        // chosen by outdated zones.
         self.record_profiles(now, effects);
         let mut step = self.next_step(now);
         if step == Some(Step::Trial) && self.begin_trial(now, effects) {
@@ -214,8 +217,8 @@ impl Raft {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let steering = &mut leader.steering;
         steering.tried_successor = steering.successors.first().copied();
-        // The demoted voter's replacement must prove that its disk works by storing a recent entry.
-        // Use the demotion's own entry for that.
+        // Before an observer is promoted in place of the demoted voter, it must store a recent log
+        // entry, to prove that its disk works. Use the entry just appended for that test.
         steering.trial = Some((self.log.last().index, now));
     }
 

@@ -34,10 +34,11 @@ pub(super) struct FollowerProgress {
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
     pub(super) delay: AckLatency,
-    /// The leader's heartbeat round when `match_index` last grew.
+    /// The sequence number of the leader's latest heartbeat at the time when `match_index` last
+    /// grew. Used to recognize rejections that are older than that.
     pub(super) last_match_round: u64,
-    /// The sequence number of the leader's heartbeat when the member last confirmed that it had
-    /// installed a snapshot.
+    /// The sequence number of the leader's latest heartbeat at the time when the member last
+    /// confirmed a snapshot. Used to recognize rejections that may be older than that snapshot.
     pub(super) last_snapshot_round: Option<u64>,
     /// The last entry in the snapshot that was last sent to the member.
     snapshot_index: Index,
@@ -114,14 +115,15 @@ impl FollowerProgress {
         self.next_index
     }
 
-    /// The last entry that was sent to the member, including the entries of a probe.
+    /// The index of the last entry that was sent to the member. Includes entries sent to test where
+    /// the logs match, which don't advance `next_index`.
     pub(super) fn last_sent(&self) -> Index {
         self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
     }
 
-    /// The log index after which the member needs entries. It is the end of the snapshot in transit
-    /// if there is one, the leader's guess while it searches for where the logs match, and
-    /// otherwise the match index.
+    /// The member still needs the log entries after the returned index. That is normally its match
+    /// index. During a snapshot transfer, it is the snapshot's last entry. While the leader
+    /// searches for where the logs match, it is the current guess.
     pub(super) fn needs_after(&self) -> Index {
         match self.pace {
             ReplicationPace::Snapshot => self.snapshot_index,
@@ -142,8 +144,8 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether a snapshot is being sent to the member, or has arrived but the member has not
-    /// acknowledged its entries yet.
+    /// Whether the member is receiving or loading a snapshot. Stays true after the transfer, until
+    /// the member's match index has reached the snapshot's last entry.
     pub(super) fn is_taking_snapshot(&self) -> bool {
         self.pace == ReplicationPace::Snapshot
             || self.last_snapshot_round.is_some() && self.match_index < self.snapshot_index
@@ -168,8 +170,8 @@ impl FollowerProgress {
         self.in_flight_bytes = 0;
     }
 
-    /// Sets the member that feeds this one, or `None` for the leader. Returns whether that is a
-    /// change.
+    /// Sets which member relays the log to this one; `None` means that the leader sends it
+    /// directly. Returns whether the source has changed.
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) -> bool {
         let was_fed = self.pace == ReplicationPace::Fed;
         if feeder == self.feed.feeder && feeder.is_some() == was_fed {
@@ -235,8 +237,9 @@ impl FollowerProgress {
         match self.pace {
             ReplicationPace::Probe { .. } if index.next() >= self.next_index => {
                 self.pace = ReplicationPace::Stream;
-                // The logs match, so start pipelining. Don't resend the entries of the message that
-                // tested the match: the member may just not have synced them yet.
+                // The logs match, so start pipelining after the last entry sent. Entries that were
+                // sent but are not acknowledged need no resend: the member may still be syncing
+                // them.
                 self.next_index = self.last_sent().next();
             }
             ReplicationPace::Probe { .. }
@@ -247,9 +250,9 @@ impl FollowerProgress {
         is_new
     }
 
-    /// Records that the member's match index has grown; `round` is the leader's current heartbeat
-    /// number. Also samples how fast the member receives entries, unless it has `reported` that it
-    /// is caught up.
+    /// Called when the member's match index has grown. Remembers `round`, the leader's current
+    /// heartbeat number. Also measures how fast the member receives entries, unless its health
+    /// report (`reported`) says that it has caught up.
     pub(super) fn on_advanced(
         &mut self,
         now: Time,
@@ -269,9 +272,9 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether the member has lost entries that it had acknowledged, given that it rejected an
-    /// `Append` of the entries after `prev`. A delayed old rejection does not count; it is
-    /// recognized by its heartbeat number `round`.
+    /// Whether a rejected `Append` shows that the member has lost entries from its disk: it lacks
+    /// the entry `prev`, which it had acknowledged. The rejection's heartbeat number `round` must
+    /// be newer than that acknowledgement, or it could just be a delayed message.
     pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
         prev <= self.match_index && round > self.last_match_round
     }
@@ -295,10 +298,12 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether a rejection with the heartbeat number `round` may predate the member's last snapshot
-    /// installation. The snapshot is confirmed on another connection, so the two can be reordered.
-    /// The caller may safely ignore such a rejection: if it still holds, the next heartbeat is
-    /// rejected too.
+    /// Whether the member may have sent a rejection before it installed its last snapshot, judging
+    /// by the rejection's heartbeat number `round`. Snapshots are confirmed on a separate
+    /// connection, so an old rejection can arrive after the confirmation.
+    ///
+    /// Ignoring such a rejection is safe: if the logs still conflict, the member rejects the next
+    /// heartbeat too.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
         self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }

@@ -22,8 +22,8 @@ use crate::term::Index;
 pub(super) struct HeartbeatRounds {
     /// The sequence number of the leader's latest round of heartbeats.
     pub(super) last: u64,
-    /// Whether the next flush begins a round even without reads, so that the leader hears from its
-    /// members.
+    /// Whether the leader's periodic heartbeat is waiting to be sent. If so, the next flush starts
+    /// a round of heartbeats, even if no linearizable read needs one.
     pub(super) is_due: bool,
 }
 
@@ -50,9 +50,12 @@ impl Raft {
         })
     }
 
-    /// The read index for `asker`, which has requested it in the current term. `None` unless
-    /// `asker` and this leader form a majority, and the leader has committed an entry of its term.
-    /// Spec: ServeAsked.
+    /// Returns a read index for the follower `asker` without the usual round of heartbeats, if
+    /// `asker` and this leader alone form a majority. `asker` must have sent its request in the
+    /// current term, which confirms the leadership just as a heartbeat answer would.
+    ///
+    /// Returns `None` if the two are no majority, or the leader has not committed an entry of its
+    /// term. Spec: ServeAsked.
     pub(crate) fn read_index_without_round(&self, asker: NodeId) -> Option<Index> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let is_in_term = |voter| u64::from(voter == asker || voter == self.config.node);

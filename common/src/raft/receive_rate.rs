@@ -12,8 +12,9 @@ use crate::time::{Time, millis};
 /// even out disk syncs and bursts.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// A leader's measurement of one member's receive rate. Samples are taken only when the member
-/// advances, so no window ends while it is stalled or is loading a snapshot.
+/// Measures, at the leader, whether a member receives data more slowly than the cluster writes it.
+/// A sample is taken only when the member makes progress, so the result is not updated while the
+/// member is stalled or is loading a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct ReceiveRateMeter {
     /// The start of the period over which the rates are averaged: its time, the total bytes that

@@ -22,9 +22,11 @@ pub struct Record {
 /// A change at the end of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
-    /// The entry that precedes `entries`. On replay, `entries` replace everything after it. If the
-    /// log lacks this entry, the node had installed a snapshot that ends with it, and the old log
-    /// is discarded.
+    /// The id of the entry just before `entries`. On replay, the log is truncated after it, and
+    /// `entries` are appended.
+    ///
+    /// If the replayed log lacks this entry, the node had installed a snapshot that ends with it.
+    /// The log replayed so far is then discarded.
     pub prev: EntryId,
     /// The entries after `prev`.
     pub entries: Vec<Entry>,
@@ -37,8 +39,9 @@ impl Record {
         self.tail.as_ref().map_or(0, |tail| tail.prev.index.0 + tail.entries.len() as u64)
     }
 
-    /// Returns a copy with only the term, vote and commit index. These must be written to the
-    /// write-ahead log again before the original record is deleted.
+    /// Returns a copy of this record without its log entries. Before the record is deleted from the
+    /// write-ahead log, this copy must be written, so that the term, vote and commit index are not
+    /// lost.
     pub fn without_tail(&self) -> Self {
         let Self { term, voted_for, commit_index, tail: _ } = *self;
         Self { term, voted_for, commit_index, tail: None }

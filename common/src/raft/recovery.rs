@@ -35,15 +35,16 @@ pub enum RecoverError {
     },
 }
 
-/// Replays the records of the write-ahead log into a [`Raft`] at a restart. Committed entries are
-/// passed on after each record, so that the member can apply them and drop them from memory.
+/// Rebuilds a [`Raft`] from the write-ahead log at a restart. Committed entries are moved into it
+/// after each record. So the node can apply and drop them as it goes, instead of holding the whole
+/// log in memory.
 ///
-/// Invariant: until [`Self::finish`], the member's log has only committed entries.
+/// Invariant: until [`Self::finish`], the log in the `Raft` has only committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct RaftLogReplay {
     /// The entries read from the write-ahead log that have not been moved into the [`Raft`] yet.
-    /// They need not continue its log: a snapshot may have replaced them, or a later record may
-    /// fill a gap.
+    /// They may not connect to the end of its log: they may predate its snapshot, or follow a gap
+    /// that a later record fills.
     log: Log,
     commit_index: Index,
     has_records: bool,
@@ -110,9 +111,11 @@ impl RaftLogReplay {
 }
 
 impl Raft {
-    /// Restores a member from its log `records` and from the last entry and configuration of its
-    /// newest `snapshot`. With neither, the node creates a new cluster if `bootstraps` is set, and
-    /// otherwise has yet to join one.
+    /// Restores a node's Raft state from its write-ahead log `records` and its newest `snapshot`,
+    /// given as the snapshot's last entry and configuration.
+    ///
+    /// A node with no records and no snapshot is new. It creates a cluster if `bootstraps` is set,
+    /// and otherwise has yet to join one.
     ///
     /// # Errors
     ///

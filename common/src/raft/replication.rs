@@ -18,8 +18,8 @@ use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
-/// How long the leader may hold back a new commit index. Under load, the index is sent with the
-/// next entries, which saves a message each time it advances.
+/// How long the leader may wait before it sends a new commit index to the followers. Under load,
+/// new entries come within this time and carry the index along, so it needs no message of its own.
 const COMMIT_HOLD_TIME_MAX: Duration = Duration::from_millis(2);
 
 impl Raft {
@@ -49,9 +49,9 @@ impl Raft {
             self.become_follower(now, self.term, None, effects);
             return;
         }
-        // Send a heartbeat in the next flush. Its answers also show whether the members' logs
-        // match, in case a probe (an `Append` that tests this) was lost. An unanswered probe is not
-        // resent, since it may be long and still in flight.
+        // Send a heartbeat in the next flush. This also recovers from a lost `Append`, because the
+        // answer shows whether the member's log matches. That is cheaper than resending the
+        // `Append`, which may be large and still in flight.
         leader.rounds.is_due = true;
         for progress in leader.progress.values_mut() {
             progress.messages = 0;
@@ -79,8 +79,8 @@ impl Raft {
         }
     }
 
-    /// Makes the leader send the commit index and held-back entries without delay if `member` lacks
-    /// them, because a client of that member is waiting.
+    /// Makes the leader send its commit index and entries at once if `member` lacks them, instead
+    /// of delaying them for batching. Call it when a client of `member` is waiting for them.
     pub fn tell_commit(&mut self, member: NodeId) {
         let commit = self.commit_index;
         if let RaftRole::Leader(leader) = &self.role
@@ -109,8 +109,9 @@ impl Raft {
         }
     }
 
-    /// Sends the member `to` what it lacks, or starts a snapshot transfer. Returns whether the
-    /// commit index is still held back from it.
+    /// Sends the member `to` the entries and the heartbeat that it lacks, or starts a snapshot
+    /// transfer. Returns true if the member has not been sent the latest commit index, which may be
+    /// delayed to save a message.
     fn replicate_to(
         &mut self,
         now: Time,
@@ -142,8 +143,9 @@ impl Raft {
             && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
             progress.begin_snapshot(self.snapshots.index);
-            // The member will need the entries after the snapshot, so they must stay in memory.
-            // `stored_by_all` may be beyond them if it was computed before this member joined.
+            // Keep the entries after the snapshot in memory, because the member needs them next.
+            // Entries up to `stored_by_all` may be dropped, and that index can be too high if it
+            // was computed before this member joined.
             self.stored_by_all = self.stored_by_all.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
@@ -237,7 +239,9 @@ impl Raft {
                 if progress.is_current_rejection(prev)
                     && !progress.may_precede_snapshot(appended.round)
                 {
-                    // The hint skips a whole conflicting term at once (§5.3).
+                    // Step back to the position that the follower has suggested in `hint`. That
+                    // skips all entries of a conflicting term at once, instead of one per round
+                    // trip (Raft §5.3).
                     let index = hint.index.min(prev.min(progress.next_index()).previous());
                     progress.probe(self.log.last_up_to_term(index, hint.term).next());
                 }

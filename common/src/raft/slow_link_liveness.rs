@@ -12,16 +12,17 @@ use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match, Term};
 use crate::time::Time;
 
-/// A fake match index in `Appended`, which tells the leader that the sender is alive and still
-/// receiving a long message. No log gets this long, and leaders of every version ignore a match
-/// beyond their log.
+/// A special match index with which a follower tells the leader: "I am alive, but still receiving a
+/// long message." No real log gets this long. Older leaders ignore it, like any match index beyond
+/// their log.
 ///
-/// The real match index can't be sent: it would end the leader's search for where the logs match
-/// too early.
+/// The follower can't send its real match index instead: the leader would take that as the answer
+/// to the `Append` in transit, and stop searching for where the logs match.
 pub(super) const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
 
-/// A fake match index in `Appended`, which means "I no longer lead". A former leader sends it to a
-/// follower that still reports to it with [`STILL_RECEIVING`].
+/// A special match index in `Appended` that means "I no longer lead". A former leader sends it in
+/// reply to [`STILL_RECEIVING`], a follower's sign of life during a long message, so that the
+/// follower stops following it.
 const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
 
 impl Raft {
@@ -47,9 +48,10 @@ impl Raft {
         self.send_special_outcome(leader, self.term, STILL_RECEIVING, effects);
     }
 
-    /// Handles an `Appended` at a node that does not lead. If the sender reports that it is still
-    /// receiving a long message, this node answers that it no longer leads. If the sender is this
-    /// node's leader and gives that answer, this node stops following it.
+    /// Handles an `Appended` at a node that does not lead. Only two special outcomes matter:
+    ///
+    /// - `STILL_RECEIVING`: the sender thinks that this node still leads. Reply with `NOT_LEADING`.
+    /// - `NOT_LEADING` from this node's leader: it has stepped down, so stop following it.
     pub(super) fn on_stray_answer(
         &mut self,
         from: NodeId,

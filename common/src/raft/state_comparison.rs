@@ -16,8 +16,8 @@ use crate::time::Time;
 /// number.
 const CHECKPOINT_EVERY: u64 = 256;
 
-/// The number of checkpoints that are kept. If a follower is further behind, which is rare, the
-/// leader skips the comparison until it reports a later checkpoint.
+/// How many recent hashes of the state machine a node keeps, for detecting divergence. If a
+/// follower reports an older one, which is rare, the leader skips that comparison.
 const CHECKPOINTS_MAX: usize = 64;
 
 /// The hash and size of the replicated state machine. Raft knows nothing else about its contents.
@@ -94,9 +94,10 @@ impl Raft {
         self.machine = machine;
     }
 
-    /// The log index and state machine hash that a follower reports, so that the leader can detect
-    /// divergence. If the leader `is_idle`, these are the current ones. Otherwise they are from the
-    /// last periodic checkpoint, whose hash the leader has recorded too.
+    /// Returns the log index and state machine hash that this follower reports to the leader, to
+    /// detect divergence. The leader must know its own hash at that index. So this is the current
+    /// index only if the leader is idle (`is_idle`), and otherwise the last of the fixed indexes at
+    /// which all nodes record their hash.
     pub(super) fn checkpoint(&self, is_idle: bool) -> Option<(Index, u64)> {
         if is_idle {
             Some((self.last_applied, self.machine.hash))
@@ -128,9 +129,9 @@ impl Raft {
         let Some(first) = compared.values().filter(|c| !c.agrees).map(|c| c.index).min() else {
             return;
         };
-        // Find the voters whose state hash equals the leader's at `first`, the earliest index with
-        // a mismatch. An equal hash at a later index implies that. A voter that has had a mismatch
-        // is assumed to still differ.
+        // Decide who has diverged, by majority. `first` is the earliest index at which a member's
+        // state hash differed from the leader's. A voter sides with the leader if its hash matched
+        // at `first` or later. It sides against the leader if its last reported hash differed.
         let agrees = |voter| {
             let is_known = compared.get(&voter).is_some_and(|c| c.agrees && c.index >= first);
             voter == node || is_known

@@ -52,8 +52,8 @@ const FIRST_LINK_MS_MAX: u64 = 5_000;
 /// Invariant: `own` lists only agents with at least one connection.
 #[derive(Debug, Default)]
 pub(super) struct AgentPresence {
-    /// The number of links from each agent to this node. An agent may reconnect before its old link
-    /// has ended.
+    /// The number of open connections from each agent to this node, by agent id. There can be
+    /// several, because an agent may reconnect before its old connection is closed.
     own: BTreeMap<u64, usize>,
     /// The agents of each connected peer; `None` if the peer is too old to report its agents.
     of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
@@ -95,9 +95,9 @@ impl AgentPresence {
         self.outdated.remove(&peer);
     }
 
-    /// Marks the agents that were last connected to `peer` as disconnected. Call this only when
-    /// `peer` can't still be serving them unnoticed: it has stopped, or it has reconnected and will
-    /// report its agents again.
+    /// Marks the agents that were last connected to `peer` as disconnected. Call this only if
+    /// `peer` has stopped, or has reconnected and will report its agents again. A peer that is
+    /// merely unreachable may still be serving them.
     pub(super) fn on_peer_ended(&mut self, now: Time, peer: NodeId) {
         let of_peer = self.cut_off.iter().filter(|(_, member)| **member == peer);
         for agent in of_peer.map(|(agent, _)| *agent).collect::<Vec<_>>() {
@@ -161,8 +161,8 @@ impl AgentPresence {
     }
 }
 
-/// Answers questions about agents by combining their connections with their enrolments in the
-/// replicated state.
+/// A read-only view for listing, counting and replacing agents. It combines the enrolled agents
+/// from the replicated state with what this node knows about their connections.
 pub(super) struct AgentPresenceView<'a> {
     pub(super) presence: &'a AgentPresence,
     pub(super) agents: &'a Agents,

@@ -67,7 +67,7 @@ pub(super) struct ClientRequests {
     forwarding: ForwardedRequests,
     reads: WaitingReads,
     grants: LockWaiters,
-    /// Executes the reads for which the state is fresh enough.
+    /// Executes a read once this node's state is recent enough for the requested consistency.
     pub(super) executor: ReadExecutor,
 }
 
@@ -84,7 +84,8 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a new request at once, or stores it. Returns whether it needs the leader.
+    /// Accepts a new client request: answers it at once if possible, or else stores it as pending.
+    /// Returns true if the caller must now route it to the leader.
     pub(super) fn on_request(
         &mut self,
         id: RequestId,
@@ -153,8 +154,10 @@ impl ClientRequests {
     }
 
     /// Forwards a client's request to the leader, or queues it if it can't be sent yet. If this
-    /// node is the leader, returns the work for the caller to execute. `holds_writes` means that
-    /// this leader is delaying all writes except renewals, such as those of leases.
+    /// node is the leader, returns the work for the caller to execute instead.
+    ///
+    /// If `holds_writes` is set, this leader is not accepting writes for now, so they are queued.
+    /// Renewals of leases and agents may still pass.
     pub(super) fn route(
         &mut self,
         id: RequestId,
@@ -226,7 +229,8 @@ impl ClientRequests {
         self.requests.assign(id, term);
     }
 
-    /// Whether waiting requests may have become ready to be routed.
+    /// Whether the queued requests should be tried again, because they may now be able to go to a
+    /// leader.
     pub(super) fn needs_routing(&self) -> bool {
         self.requests.needs_routing()
     }
@@ -236,19 +240,22 @@ impl ClientRequests {
         self.requests.wake();
     }
 
-    /// Removes the requests that wait for a leader. The caller must route or defer each one.
+    /// Takes all requests out of the queue of those that wait to go to a leader. The caller must
+    /// pass each to `route` or `defer`, or it is never sent.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
         self.requests.take_waiting()
     }
 
-    /// Puts a request back, to be routed in the next batch.
+    /// Queues the request again, so that sending it to the leader is retried after the next batch
+    /// of events.
     pub(super) fn defer(&mut self, id: RequestId) {
         self.requests.wait(id);
         self.requests.wake();
     }
 
-    /// The bytes that the request would add to this leader's log now; 0 if it is not a write. Also
-    /// 0 if it must wait because the leader is delaying writes (`holds_writes`).
+    /// How many bytes the request would add to the leader's log if it were executed now. Returns 0
+    /// for a request that is not a write, and for a write that stays queued because the leader is
+    /// delaying writes (`holds_writes`).
     pub(super) fn log_bytes(&self, id: RequestId, holds_writes: bool, replica: &Replica) -> usize {
         let pending =
             self.requests.get(id).filter(|write| !holds_writes || write.may_overtake(replica));
@@ -343,8 +350,8 @@ impl ClientRequests {
     /// Queues a request for another attempt, because the node that got it no longer leads and has
     /// not executed it.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // The node that got the request no longer leads, and the request's term will have no other
-        // leader. So retry at once only if this node is already in a later term.
+        // Retry at once only if this node's term has changed since the request was sent. Otherwise
+        // wait for the next leader: a retry now would go to the same node, which no longer leads.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }
@@ -374,13 +381,14 @@ impl ClientRequests {
         }
     }
 
-    /// Records the lock claims that an entry has granted or ended, for [`Self::on_applied`].
+    /// Records which lock requests a log entry has granted or ended. [`Self::on_applied`] later
+    /// answers the clients that wait for them.
     pub(super) fn on_decided(&mut self, decisions: Vec<GrantEvent>) {
         self.grants.on_decided(decisions);
     }
 
-    /// After entries were applied: answers the reads that waited for them, and the lock requests
-    /// that they granted or ended.
+    /// Called after log entries were applied. Answers the reads that waited for those entries, and
+    /// the lock requests that are now granted or have ended.
     pub(super) fn on_applied(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for decision in self.grants.take_decisions() {
@@ -393,7 +401,8 @@ impl ClientRequests {
         }
     }
 
-    /// Answers the waiting reads and lock claims that a newly installed snapshot decides.
+    /// Called after a snapshot was installed. Rechecks the waiting reads and lock requests against
+    /// the new state, and answers those whose wait is over.
     pub(super) fn on_snapshot(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for (token, id) in self.grants.on_snapshot() {
@@ -406,9 +415,9 @@ impl ClientRequests {
         }
     }
 
-    /// Keeps lock requests from hanging while this node lags, and so would see a grant late. Asks
-    /// the leader whether the waiting requests were granted. If this node can't apply entries at
-    /// all, also fails the reads that wait for a lock's next holder.
+    /// Called while this node lags behind the leader, and so would learn late that a lock was
+    /// granted. Asks the leader directly about the waiting lock requests. If the node can't apply
+    /// entries at all, also fails the reads that wait for a lock to change hands.
     pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
@@ -419,8 +428,9 @@ impl ClientRequests {
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // The leader is disconnected, or its release is too old to be asked about locks. Fail
-            // the waiting lock requests: their clients then retry, and so learn of any grant.
+            // This node can't apply entries, and can't ask the leader about locks either: the
+            // leader is disconnected or runs an old release. So it would never see a grant. Fail
+            // the waiting lock requests; the clients' retries will show whether they got the lock.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_attempt(id, out.replica().cannot_apply(), out);
             }
@@ -436,9 +446,11 @@ impl ClientRequests {
         self.requests.deadline()
     }
 
-    /// Fails the requests whose deadline has passed. Returns true if it has stopped early at a
-    /// waiting lock claim, which must be withdrawn through the log. The caller must then route that
-    /// write, and call this again.
+    /// Fails the requests whose deadline has passed.
+    ///
+    /// A request that waits for a lock must first leave the lock's queue, which takes a write to
+    /// the log. At such a request, this function queues that write and returns true. The caller
+    /// must then route the write to the leader, and call this again.
     pub(super) fn expire(&mut self, now: Time, out: &mut RaftResponder<'_>) -> bool {
         while let Some(id) = self.requests.next_late(now) {
             if let Some(token) = self.requests.withdraw(now, id) {
@@ -454,7 +466,8 @@ impl ClientRequests {
         false
     }
 
-    /// Cancels the read or lock claim with the client's id `name`. Returns whether it exists.
+    /// Cancels a waiting read or lock request on `connection`. `name` is the id that the client
+    /// gave the request. Returns whether the request was found.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         self.requests.cancel(now, connection, name)
     }
@@ -474,7 +487,8 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a write that the leader has applied. A claim to a busy lock keeps waiting instead.
+    /// Replies to the client of a write that the leader has applied with `outcome`. A request for a
+    /// lock that is taken gets no reply yet, and keeps waiting for the lock.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
     pub(super) fn complete(
         &mut self,
@@ -484,8 +498,8 @@ impl ClientRequests {
         out: &mut RaftResponder<'_>,
     ) {
         match outcome {
-            // For changes of key modes or access rules, `late` delays the reply until the commit
-            // index is on disk. So this node still applies the change after a restart.
+            // A change of key modes or access rules must still be in effect on this node after a
+            // restart. So `out.late()` delays the reply until the commit index is synced to disk.
             Outcome::ModeSet => self.read_back(id, StateQuery::ModesSet(None), &mut out.late()),
             Outcome::RulesSet => self.read_back(id, StateQuery::RulesSet, &mut out.late()),
             Outcome::ModeAwaited { change } => {
@@ -519,9 +533,9 @@ impl ClientRequests {
         }
     }
 
-    /// Delays the reply to a change of key modes or access rules until this node has applied it
-    /// too, by turning the request into a linearizable read. So the change is in effect for the
-    /// client's next request.
+    /// Makes sure that a change of key modes or access rules is in effect on this node before the
+    /// client gets the reply. To wait for that, the write request is turned into a linearizable
+    /// read of `query`.
     fn read_back(&mut self, id: RequestId, query: StateQuery, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_none() {
             return;
@@ -543,8 +557,9 @@ impl ClientRequests {
         }
     }
 
-    /// Executes a read for which the state is fresh enough. A read that awaits a lock's next
-    /// holder, or the decision of a mode change, may keep waiting.
+    /// Executes a read, now that this node's state is recent enough for it. A blocking read keeps
+    /// waiting if its event has not happened yet: a lock changing hands, or a change of key modes
+    /// being decided.
     fn read_now(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
@@ -563,8 +578,9 @@ impl ClientRequests {
         let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
         match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
             Ok(()) => self.executor.read(id, query, pending.form, header, out),
-            // This read is the last step of a write that changes key modes or access rules. The
-            // write may have taken effect, so report an unknown outcome.
+            // This request began as a write (of key modes or access rules), and only the read that
+            // confirms it has failed. The write may have taken effect, so report its outcome as
+            // unknown.
             Err(failure) if pending.may_be_applied() => {
                 out.answer(id, header, Err(Failure { applied: Some(Applied::Unknown), ..failure }));
             }

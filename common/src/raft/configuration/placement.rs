@@ -10,7 +10,7 @@ use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId};
 
 /// An upper bound on the encoded size of one member's id and profile (settings such as its zone).
-/// The fields of [`VoterPlacement`] other than the profiles also fit into this size together.
+/// Size estimates add it once more, to cover the other fields of [`VoterPlacement`].
 pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
 
 /// An upper bound on the encoded size of one member's id and voting settings.
@@ -19,7 +19,7 @@ pub(super) const VOTING_BYTES: usize = 24;
 /// The settings from which the autopilot chooses the voters and the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VoterPlacement {
-    /// The profiles that differ from the default.
+    /// Each member's settings, such as its zone. Members with the default settings are omitted.
     pub(super) profiles: BTreeMap<NodeId, Profile>,
     pub(super) leader_zone: Option<String>,
     /// The voter to demote next, because another member has been promoted to replace it.
@@ -34,19 +34,20 @@ impl VoterPlacement {
         PROFILE_BYTES * (self.profiles.len() + 1) + VOTING_BYTES * self.voting().count()
     }
 
-    /// The voting settings that differ from the default.
+    /// Each member's voting settings, such as `--observer`. Members with the default settings are
+    /// omitted.
     fn voting(&self) -> impl Iterator<Item = (NodeId, VotingSettings)> {
         let all = self.profiles.iter().map(|(node, profile)| (*node, profile.voting));
         all.filter(|(_, voting)| *voting != VotingSettings::default())
     }
 }
 
-/// The last field of an encoded Raft configuration: the cluster version, followed by the settings
-/// for choosing voters ([`VoterPlacement`]) unless those are empty.
+/// Encodes a Raft configuration's cluster version together with its optional settings for choosing
+/// voters ([`VoterPlacement`]).
 ///
-/// The encoding has no field names and more data follows, so a decoder must be told which parts are
-/// present. One bit of the version announces the `VoterPlacement`, and another the members' voting
-/// settings after it. With neither bit set, the bytes are the same as in earlier cluster versions.
+/// The binary format is not self-describing, so two high bits of the version number say what
+/// follows it: one bit for the `VoterPlacement`, and one for the members' voting settings. Without
+/// these settings, only the plain version number is written, which older releases can read.
 pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
@@ -110,8 +111,9 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                // The binary encoder writes a profile for each member with voting settings. Reject
-                // input without one, since it would grow when encoded again. JSON may omit it.
+                // In the binary format, a member with voting settings must also have an entry in
+                // `profiles`, because the encoder always writes one. If we added the missing entry,
+                // the configuration would grow when encoded again. JSON input may omit it.
                 if self.is_binary && !placement.profiles.contains_key(&node) {
                     return Err(missing("profile"));
                 }

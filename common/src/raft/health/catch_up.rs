@@ -19,15 +19,16 @@ use crate::time::Time;
 /// A disk counts as hung if a sync takes this long, which is a client's default timeout.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
 
-/// A member that lags by this much is no longer caught up: if a majority needed it, requests would
-/// time out.
+/// A member that is this far behind the leader no longer counts as caught up. If commits had to
+/// wait for such a member, client requests would time out.
 const LAG_MAX: Duration = HANG_TIME;
 
 /// A member counts as caught up again once it lags by at most this much. The gap to [`LAG_MAX`]
 /// keeps its state from flapping.
 const CAUGHT_UP_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// A disk that delays committed entries for less than this time is not considered a fault.
+/// How long a disk may delay committed entries before the node counts as unable to apply them.
+/// Applies to a full disk, and is the minimum for a slow sync.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
 
 /// A healthy node stores and applies an entry within this time.
@@ -52,7 +53,7 @@ pub(super) struct ApplyProgressSample {
     pub(super) is_disk_busy: bool,
 }
 
-/// Whether a node applies the entries that it knows to be committed.
+/// Whether a node is making progress in applying committed entries, or is held up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ApplyStatus {
     #[default]
@@ -65,14 +66,14 @@ pub(crate) enum ApplyStatus {
     Stuck,
 }
 
-/// How far a node has caught up with its leader, from worst to best. A node in phase `Lagging` or
-/// better is ready to serve clients.
+/// How far a node has caught up with its leader, ordered from worst to best. Only a node in the
+/// last two phases, `Lagging` and `CaughtUp`, is ready to serve clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowerCatchUpPhase {
     #[default]
     Started,
-    /// The node was unable to apply entries, was suspended or had no leader. It has not caught up
-    /// with the leader since.
+    /// The node is catching up after an interruption: it could not apply entries, was suspended, or
+    /// had no leader.
     Returning,
     Lagging,
     CaughtUp,
@@ -88,11 +89,12 @@ pub(super) struct FollowerLagGauge {
     /// entries.
     committed: (Term, Index),
     applied: Index,
-    /// The running measurement of this node's lag: the commit index when it began, and its start
-    /// time. It ends when the node has stored and applied that entry.
+    /// The lag measurement in progress: a target (the commit index at the start) and the start
+    /// time. The lag is the time until the node has stored and applied the target entry.
     round: Option<(Index, Time)>,
-    /// When the node began to wait for committed entries that it lacks. Reset when it applies an
-    /// entry, and when a long message is arriving while its disk works.
+    /// Since when the node has been waiting for committed entries without progress; `None` if it is
+    /// not waiting. Applying an entry counts as progress. So does receiving part of a long message,
+    /// unless the disk is full or slow.
     starved_since: Option<Time>,
     leaderless_since: Option<Time>,
     /// When the process resumed after a long pause, if that was recently.
@@ -113,7 +115,8 @@ impl FollowerLagGauge {
         }
     }
 
-    /// Whether the node has caught up, and has kept advancing since then.
+    /// Whether the node has caught up with the leader since its start or its last long
+    /// interruption. Stays true if the node later merely lags.
     pub(super) fn has_caught_up(&self) -> bool {
         self.phase >= FollowerCatchUpPhase::Lagging
     }
@@ -142,8 +145,8 @@ impl FollowerLagGauge {
         now.since(self.synced_at)
     }
 
-    /// Whether the node may be more than a moment behind the leader, even if it does not know yet
-    /// that it lacks entries.
+    /// Whether the node may be behind the leader by more than the normal replication delay. A slow
+    /// disk sync or a missing leader is enough for that, even if no entry is known to be missing.
     pub(super) fn may_lag(&self, now: Time) -> bool {
         let waits = [self.round.map(|(_, since)| since), self.syncing_since, self.leaderless_since];
         self.progress() != MemberProgress::CaughtUp
@@ -196,9 +199,9 @@ impl FollowerLagGauge {
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
         self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
-        // Heartbeats read just after the process was suspended are old, so they don't prove that
-        // the node is up to date. And if the leader is lost soon after, the connection has in fact
-        // ended during the suspension.
+        // After the process was suspended, don't trust the leader's heartbeats at first: they may
+        // have waited in the socket, and carry an old commit index. If the leader is lost soon
+        // after resuming, assume that it was already lost during the suspension.
         let was_away = self
             .resumed
             .is_some_and(|at| now.since(at) < BACKLOG_READ_TIME || sample.led_in.is_none());
@@ -219,8 +222,9 @@ impl FollowerLagGauge {
             self.starved_since = None;
         }
         let is_sync_late = self.is_sync_late(now);
-        // Decide whether the node is waiting in vain for committed entries. Without a leader even a
-        // healthy node receives none, so the wait then counts only if the disk is full or slow.
+        // The node is starved if it lacks committed entries that it should be getting. Without a
+        // leader nobody gets entries, so then only a full or slow disk makes the node count as
+        // starved.
         let is_starved =
             self.lacking() > 0 && (sample.led_in.is_some() || sample.is_disk_full || is_sync_late);
         self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
@@ -238,21 +242,22 @@ impl FollowerLagGauge {
     fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
         let position = sample.applied.min(sample.stored);
         let committed = self.committed.1;
-        // Measure the lag from the moment when the node lost its leader, if it did. The entries
-        // that it lacks may have been committed as early as that.
+        // If the node has just been without a leader, count that time as lag too: other members may
+        // have been committing entries throughout.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));
         // Don't count the time of two disk syncs as lag: even on a healthy node, an entry waits for
         // the running sync and then for its own.
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
-        // A new leader's commit index may be outdated until it commits an entry of its term (Raft
-        // §8). So a node that has just started is not caught up before it applies such an entry.
+        // A node that has just started counts as caught up only after it has applied an entry of
+        // the leader's term. Until a new leader commits such an entry, the commit index that it
+        // sends may be too low (Raft §8).
         let is_known = self.phase > FollowerCatchUpPhase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= CAUGHT_UP_LAG_MAX) {
             self.phase = FollowerCatchUpPhase::CaughtUp;
         } else if self.phase == FollowerCatchUpPhase::Returning && sample.applied >= committed {
-            // All committed entries are applied, though not all are on disk yet. That is enough to
-            // serve clients, which the phase `Lagging` allows.
+            // The node has applied all committed entries, but has not synced them all to disk. It
+            // is not fully caught up, but may serve clients again, so move it up to `Lagging`.
             self.phase = FollowerCatchUpPhase::Lagging;
         } else if lag >= LAG_MAX {
             self.phase = self.phase.min(FollowerCatchUpPhase::Lagging);

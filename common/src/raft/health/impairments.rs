@@ -16,8 +16,8 @@ use crate::raft::health::catch_up::HANG_TIME;
 use crate::raft::message::Impairments;
 use crate::time::Time;
 
-/// A disk counts as slow if a sync takes longer than this. A shorter delay is tolerable even for a
-/// voter that waits to be replaced before it shuts down.
+/// A disk counts as slow if a sync takes longer than this. Shorter syncs are acceptable even in an
+/// urgent promotion, when a stopping voter waits to be replaced.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// An idle node with a slow disk syncs again after this time, to see whether the disk is still
@@ -34,8 +34,9 @@ impl Raft {
         Some(format!("{} has no link to {}", members.get(one)?.name, members.get(other)?.name))
     }
 
-    /// The missing links, as pairs of a voter and a member that this node reaches but the voter
-    /// does not. Stopping members are omitted, because their links end one by one.
+    /// Lists the broken connections between members, as pairs `(voter, other)`: `voter` reports
+    /// that it can't reach `other`, although this node can. Members that are shutting down are
+    /// omitted, because they are expected to lose their connections.
     fn missing_links(&self, members: &Configuration) -> impl Iterator<Item = (NodeId, NodeId)> {
         let stays = |node: &NodeId| !self.is_stopping(*node);
         members.voters().filter(stays).flat_map(move |voter| {
@@ -66,7 +67,8 @@ impl Raft {
     }
 
     /// Whether this node's disk may be hanging: the node is stalled, or a sync has taken half of
-    /// [`HANG_TIME`]. A hung disk makes the node lose its connections at about that time.
+    /// [`HANG_TIME`]. A node with a hung disk starts to lose its connections at about that time, so
+    /// it should not blame its peers for that.
     pub(in crate::raft) fn may_hang(&self, now: Time) -> bool {
         self.health.gauge.progress() == MemberProgress::Stalled
             || self.health.gauge.sync_time(now) >= HANG_TIME / 2

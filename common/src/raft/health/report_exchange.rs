@@ -12,16 +12,18 @@ use crate::ops::status::MemberProgress;
 use crate::raft::message::{HealthReport, Impairments};
 use crate::time::Time;
 
-/// An unhealthy node repeats its health report at this interval times the number of members. Each
-/// report goes to all peers, so the scaling bounds the node's message rate.
+/// An unhealthy node resends its health report every `REPEAT_PER_MEMBER * members`: once a second
+/// with 10 members. Each report goes to all peers, so the node's message rate does not grow with
+/// the cluster.
 const REPEAT_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// The interval for repeating health reports grows with the number of members. Smaller clusters use
-/// the interval for this many members.
+/// The lower bound on the member count when computing how often a health report is resent. It keeps
+/// small clusters from resending more than once a second.
 const MEMBERS_MIN: u32 = 10;
 
-/// A peer's report that it is unhealthy expires once this many repetitions of it have failed to
-/// arrive. A dead connection would have been closed by then.
+/// An unhealthy peer resends its health report periodically. If this many reports in a row fail to
+/// arrive, the peer counts as healthy again. It can't be dead, because its connection would have
+/// been closed by then.
 const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
@@ -109,9 +111,9 @@ impl HealthReportExchange {
         expired.map(|(peer, _)| peer).collect()
     }
 
-    /// Returns the peers that must be sent this node's health report `own` now, and records it as
-    /// sent. These are all peers if the report has changed or must be repeated, and otherwise the
-    /// newly connected ones.
+    /// Returns the peers to which this node's health report `own` must be sent now, and records it
+    /// as sent. All peers get a changed report, and the periodic repetition of an unhealthy one.
+    /// Otherwise only newly connected peers get it.
     pub(super) fn due(
         &mut self,
         now: Time,

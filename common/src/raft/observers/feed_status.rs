@@ -8,36 +8,37 @@ use crate::raft::disk_latency::AckLatency;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The length of two penalties, in election timeouts:
+/// The duration, in election timeouts, of two measures that the leader takes when a member lags:
 ///
-/// - A member that has lagged does not relay the log to observers for this long.
-/// - An observer that has lagged without any progress for an election timeout gets its entries
-///   straight from the leader for this long.
+/// - The member is not chosen to relay the log to observers.
+/// - If it is an observer and has made no progress for an election timeout, it gets its entries
+///   directly from the leader.
 const PROBATION_TIMEOUTS: u32 = 20;
 
 /// If a member has failed to relay the log to an observer, the leader does not pair the two again
 /// for this many election timeouts.
 const AVOIDED_TIMEOUTS: u32 = 60;
 
-/// If this many feeders have failed an observer, the fault is probably the observer's own, and the
-/// leader feeds it.
+/// Once this many members have failed to relay the log to an observer, the leader sends to the
+/// observer directly. The fault is then probably the observer's own.
 const AVOIDED_MAX: usize = 3;
 
-/// The link of a member that relays the log to an observer counts as congested if the member keeps
-/// answering the leader at least this much later than usual. A router's full queue adds more delay
-/// than this.
+/// A member that relays the log to an observer counts as congested if its round trips to the leader
+/// keep taking this much longer than usual. A full router queue adds more delay than this.
 ///
-/// The extra delay must also be [`CONGESTED_FACTOR`] times the observer's extra delay.
+/// To rule out that the observer's link is the slow one, the member's extra delay must also be
+/// [`CONGESTED_FACTOR`] times the observer's.
 const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
 const CONGESTED_FACTOR: u32 = 4;
 
-/// A member's usual round-trip time grows by at most this much with each answer. So a longer route
-/// becomes the norm within minutes, while a few seconds of congestion change little.
+/// The leader keeps a baseline of each member's round-trip time, to detect congestion. Each sample
+/// raises the baseline by at most this much. So a few seconds of congestion barely move it, but it
+/// adapts to a slower network route within minutes.
 const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ObserverFeedStatus {
-    /// The member that relays the log to this one; `None` if the leader sends it directly.
+    /// The member that relays the log to this observer; `None` if the leader sends it directly.
     pub(in crate::raft) feeder: Option<NodeId>,
     /// Whether the leader must ask this observer for its match index at the next heartbeat.
     pub(in crate::raft) is_poll_due: bool,
@@ -48,8 +49,9 @@ pub(in crate::raft) struct ObserverFeedStatus {
     pub(in crate::raft) is_silent: bool,
     /// The number of entries that the member lacked at its last answer.
     pub(in crate::raft) lag: u64,
-    /// Detects a stuck member: its match index, and since when that has not advanced with the
-    /// current source of entries. `None` unless the member lags.
+    /// The match index of a lagging member, and since when it has been at that index. Used to
+    /// detect that the member is stuck. `None` if it does not lag; also reset when it gets another
+    /// source of entries.
     lagging: Option<(Index, Time)>,
     lags_until: Time,
     stuck_until: Time,
@@ -63,18 +65,19 @@ pub(in crate::raft) struct ObserverFeedStatus {
     pub(in crate::raft) round_trip: AckLatency<u64>,
     /// The member's round-trip time without congestion.
     usual: Option<Duration>,
-    /// How much the member's last three round-trip times exceeded its usual one. All three must be
-    /// high to indicate congestion, since one late answer more likely means a busy machine.
+    /// By how much each of the member's last three round trips was slower than usual. Its link
+    /// counts as congested only if all three were slow, because a single slow one more likely means
+    /// a busy CPU.
     lateness: [Duration; 3],
-    /// The observer's match index when it was last moved away from a feeder (the member that relays
-    /// the log to it) because of congestion.
+    /// The observer's match index when the leader last gave it another source of entries because of
+    /// congestion. Prevents a second switch before the observer has made progress.
     moved_at: Option<Index>,
 }
 
 impl ObserverFeedStatus {
-    /// Records the member's match index `matched`, and updates whether the member lags or is stuck.
-    /// It lags if `matched` is below `overdue`, the commit index of some heartbeats ago. `timeout`
-    /// is the election timeout.
+    /// At the leader: updates whether a member lags or is stuck, given its match index `matched`.
+    /// It lags if it has not reached `overdue`, which was the commit index several heartbeats ago.
+    /// An observer is stuck if it lags without progress for `timeout`, the election timeout.
     pub(in crate::raft) fn on_position(
         &mut self,
         now: Time,
@@ -92,9 +95,9 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Records that the observer is receiving a long message, so it is not stuck although its match
-    /// index stands still. The leader sends entries directly to a stuck observer, and here that
-    /// second copy would only compete for the slow link.
+    /// Records that the observer is still receiving a long message, so that it does not count as
+    /// stuck. If it did, the leader would send it the same entries directly, and the two copies
+    /// would compete for its slow link.
     pub(in crate::raft) fn on_receiving(&mut self) {
         self.lagging = None;
     }
@@ -107,16 +110,17 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Whether this member relays entries to `observer` slowly because its own link is congested,
-    /// rather than the observer's. Decided by whose answers to the leader are delayed.
+    /// Whether this member's congested link is the reason why `observer` gets relayed entries
+    /// slowly. True if this member's round trips to the leader are slower than usual, and the
+    /// observer's are much less affected.
     pub(in crate::raft) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
         let own = observer.round_trip.at(now).saturating_sub(observer.usual.unwrap_or_default());
         self.lateness.iter().all(|late| *late >= CONGESTED_TIME_MIN.max(own * CONGESTED_FACTOR))
     }
 
-    /// Bars the observer's feeder (the member that relays the log to it) because its link is
-    /// congested, so that the observer gets another one. Each switch restarts the transfer, so
-    /// there is at most one per match index.
+    /// Makes the leader pick another member to relay the log to this observer, because the current
+    /// one has a congested link. Does nothing if the match index `matched` has not changed since
+    /// the last such switch: each switch restarts the message in transit, so it might never arrive.
     pub(in crate::raft) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
         if let Some(feeder) = self.feeder
             && self.moved_at.replace(matched) != Some(matched)
@@ -153,9 +157,9 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Allows members that have failed to relay the log to this observer to do so again, once the
-    /// last failure is old. A member that has gone down is forgiven at once, since being down
-    /// explains its failure.
+    /// Expires the list of members that may not relay the log to this observer because they have
+    /// failed at it. The list is cleared some time after the last failure. A member that is down is
+    /// removed at once, because the outage explains its failure.
     pub(in crate::raft) fn expire_avoided_feeders(
         &mut self,
         now: Time,

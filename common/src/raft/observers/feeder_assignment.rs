@@ -51,8 +51,9 @@ pub(in crate::raft) struct ObserverFeederAssignment {
     /// How many heartbeats the leader has sent for members to relay to observers, and when it sent
     /// the last one.
     relayed: (usize, Time),
-    /// Until this time, the leader ignores observers' complaints about the members that relay its
-    /// heartbeats, because it has sent a heartbeat late itself.
+    /// Until this time, the leader ignores observers' complaints that a member has failed to relay
+    /// a heartbeat. Set when the leader itself has sent a heartbeat late, so that the member is not
+    /// to blame.
     excused_until: Time,
 }
 
@@ -66,9 +67,9 @@ impl ObserverFeederAssignment {
 }
 
 impl Raft {
-    /// At each heartbeat of the leader: decides which member relays the log to which observer. Also
-    /// asks some observers for their match index, and sends a heartbeat to be relayed if one is
-    /// due.
+    /// Decides which member relays the log to which observer. The leader calls this at each
+    /// heartbeat. It also asks some observers for their match index, and periodically sends a
+    /// heartbeat for the members to pass on to their observers.
     pub(in crate::raft) fn assign_feeders(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         if !self.leads() || members.len() == members.voters().count() {
@@ -95,8 +96,9 @@ impl Raft {
         }
     }
 
-    /// Updates which members lag, and lets the bans on members that failed to relay the log expire.
-    /// Returns the commit index at the previous heartbeat.
+    /// At the leader: updates which members lag. Also lets members relay the log again once their
+    /// failures to do so have expired. Returns the commit index as it was at the previous
+    /// heartbeat.
     fn review_members(&mut self, now: Time) -> Index {
         let RaftRole::Leader(leader) = &mut self.role else { return self.commit_index };
         let overdue = leader.feeders.overdue();
@@ -153,9 +155,9 @@ impl Raft {
         roots
     }
 
-    /// The non-voters that may get their entries relayed by another member instead of from the
-    /// leader. One that the leader still supplies qualifies only once it has the log up to
-    /// `committed`.
+    /// Lists the non-voters that may get the log through another member instead of from the leader.
+    /// A non-voter that now gets it from the leader is listed only once it has caught up to the
+    /// index `committed`.
     fn observers(
         &self,
         now: Time,
@@ -164,11 +166,13 @@ impl Raft {
     ) -> Vec<ObserverNeedingFeeder<'_>> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let members = self.configuration();
-        // Candidates for promotion get their entries directly from the leader. It must learn
-        // promptly when they have stored an entry, which proves that their disks work.
+        // Observers that are about to be promoted get their entries directly from the leader. The
+        // leader waits for their acknowledgement as proof that their disks work, and relaying would
+        // delay it.
         let candidates = &leader.steering.successors;
-        // While the cluster lacks a voter, its observers become learners, which the leader supplies
-        // directly. If that would be too many for the leader, keep relaying to them.
+        // While the cluster is short of voters, non-voters count as learners, and normally get
+        // their entries directly from the leader. With many non-voters that would overload the
+        // leader, so they keep getting relayed entries.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, progress): &(&NodeId, &FollowerProgress)| {
             (progress.pace == ReplicationPace::Fed
@@ -209,9 +213,9 @@ impl Raft {
         is_changed
     }
 
-    /// Returns whether the leader should now send a heartbeat for members to relay to observers,
-    /// and if so records it as sent. One is due in each election timeout, and whenever an observer
-    /// has been assigned another source of entries (`is_changed`).
+    /// Returns whether the leader should now send the heartbeat that members pass on to observers,
+    /// and if so records it as sent. It is sent once per election timeout, and at once if an
+    /// observer's source of entries has changed (`is_changed`).
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
         let timeout = self.config.election_timeout;
         let heartbeat = self.config.heartbeat_interval;
@@ -241,10 +245,11 @@ impl Raft {
         self.send_in_term(root, Message::Relayed(relayed), effects);
     }
 
-    /// Reminds the non-voters that get their entries directly from this leader of that fact, by
-    /// repeating `FeedFrom`. One that missed the first message would not notice, as long as its
-    /// former source relays heartbeats to it. The other observers are reminded when they are
-    /// polled.
+    /// Resends `FeedFrom(leader)`, which means "get your entries from me", to each non-voter that
+    /// the leader supplies directly. The first such message may have been lost. The non-voter would
+    /// not notice that, as long as its former source keeps relaying heartbeats to it.
+    ///
+    /// The other observers are reminded of their source when the leader polls them.
     fn remind_directly_fed(&self, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         for (member, _) in
@@ -256,9 +261,13 @@ impl Raft {
         }
     }
 
-    /// Chooses the observers that the leader asks for their match index at this heartbeat: those
-    /// with `is_poll_due`, and the next few in rotation that may lack entries. If the heartbeat
-    /// `is_relayed` to the observers, one more is asked even if it is up to date.
+    /// Chooses the observers that the leader asks for their match index at this heartbeat:
+    ///
+    /// - all that have `is_poll_due` set (at cluster version 1, all observers that get relayed
+    ///   entries);
+    /// - a few, in rotation, that may lack entries;
+    /// - one more, even if up to date, if this heartbeat is passed on to the observers
+    ///   (`is_relayed`).
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let has_relay = self.has_relay();
         let commit = self.commit_index;
@@ -331,8 +340,8 @@ impl Raft {
     }
 
     /// At the leader: handles a member's report that it is still receiving a long message. If the
-    /// member lags because its feeder (the member that relays the log to it) has a congested link,
-    /// it gets another feeder.
+    /// member lags and gets its entries relayed over a congested link, the leader picks another
+    /// member to relay them.
     pub(in crate::raft) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
@@ -341,8 +350,9 @@ impl Raft {
         let lags = matched < leader.feeders.overdue();
         let Some(feeder) = progress.feed.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
-        // The check below needs the round-trip time of the member that relays the log. If that
-        // member gets the log relayed too, the leader must poll it to measure that time.
+        // To detect congestion, the leader needs the round-trip time to `above`, the member that
+        // relays the log. If `above` itself gets relayed entries, it answers the leader only when
+        // polled, so schedule a poll.
         above.feed.is_poll_due |= above.pace == ReplicationPace::Fed;
         let feed = |node| &leader.progress[&node].feed;
         if feed(feeder).is_bottleneck_of(now, feed(member)) {

@@ -58,14 +58,14 @@ pub(in crate::raft) struct ObserverReplicationState {
     /// When this observer last asked for relayed entries to be resent, because it saw a gap in
     /// them; `None` if new entries have arrived since.
     restarted_at: Option<Time>,
-    /// Whether the relayed entries still had a gap an election timeout after this observer asked
-    /// for them to be resent.
+    /// Whether this observer has asked in vain for missing entries to be resent: an election
+    /// timeout later, the entries relayed to it still don't connect to its log.
     is_gap_lasting: bool,
-    /// Detects that entries are relayed too slowly: a committed index that this observer still
-    /// lacked after receiving entries, and when it received them.
+    /// Measures whether entries are relayed to this observer too slowly. Holds a commit index of
+    /// the leader that the observer has yet to reach, and the time when it began to wait for it.
     owed: Option<(Index, Time)>,
-    /// Until this time, the observer does not repeat its request for entries. It has asked the
-    /// leader to let another member relay the log to it.
+    /// Until this time, the observer does not repeat its request for entries. Set when it complains
+    /// to the leader about a slow source of entries, so that the leader has time to assign another.
     paused_until: Time,
     /// When this observer last reported its links to a leader, and whether it has gained a link
     /// since.
@@ -90,7 +90,8 @@ impl ObserverReplicationState {
         self.observers.keys().copied()
     }
 
-    /// Each observer of this feeder, with the index after which it needs entries.
+    /// Lists the observers to which this node relays the log, each with the index after which it
+    /// needs entries.
     pub(in crate::raft) fn positions(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.observers
             .iter()
@@ -107,8 +108,9 @@ impl ObserverReplicationState {
         self.observers.remove(&observer);
     }
 
-    /// Whether bytes arriving from `from` may be the entries that this observer lacks. That is so
-    /// if `from` relays the log to it, unless the relayed entries keep having a gap.
+    /// Whether a long message that is arriving from `from` probably holds the entries that this
+    /// observer lacks. True if `from` relays the log to this observer, unless it keeps sending
+    /// entries that don't connect to the observer's log.
     pub(in crate::raft) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
@@ -118,9 +120,9 @@ impl ObserverReplicationState {
         self.is_gap_lasting = false;
     }
 
-    /// Records that relayed entries have raised this observer's commit index to `commit`, while the
-    /// leader's is known to be `known`. Returns how long the observer has stayed behind although
-    /// entries arrive; zero if it has caught up.
+    /// Called at an observer when relayed entries have arrived. `commit` is its new commit index,
+    /// and `known` is the leader's. Returns how long the observer has been trying to reach an
+    /// earlier commit index of the leader; zero if it has caught up.
     fn on_delivery(&mut self, now: Time, commit: Index, known: Index) -> Duration {
         let since = self.owed.filter(|_| commit < known).map_or(now, |(_, since)| since);
         let owed = self.owed.filter(|(index, _)| commit < *index);
@@ -152,8 +154,8 @@ impl Raft {
             self.report_links(now, effects);
         }
         if is_unreachable && !self.has_relay() {
-            // The leader has named an unreachable member to relay the log to this observer. At
-            // cluster version 1 the observer can't ask for another, so it picks a connected
+            // This observer has no connection to the member that the leader has chosen to relay the
+            // log to it. Cluster version 1 has no message to ask for another, so pick any connected
             // follower.
             feeder = self
                 .configuration()
@@ -211,8 +213,9 @@ impl Raft {
         true
     }
 
-    /// Requests the next committed entries from the feeder. Reads and watches wait for those
-    /// entries, so the request waits for this node's sync only if its unsynced backlog is full.
+    /// At an observer: requests the next committed entries from the member that relays the log to
+    /// it. The request is normally sent at once, because reads and watches wait for those entries.
+    /// If too much data is still unsynced, it is sent after the disk sync, as backpressure.
     pub(in crate::raft) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
             let when = if self.is_backlog_full() { SendTiming::AfterSync } else { SendTiming::Now };
@@ -309,9 +312,9 @@ impl Raft {
             FedOutcome::Committed | FedOutcome::Contradiction => {}
         }
         if self.configuration().is_voter(self.config.node) {
-            // The new entries have promoted this observer to a voter, so it must stop fetching the
-            // log from its feeder. No message will say so: the leader assigns feeders only to
-            // observers.
+            // The received entries have made this node a voter, and voters get the log directly
+            // from the leader. So stop requesting relayed entries now: the leader sends no such
+            // instruction to a voter.
             self.set_feeder(now, None, effects);
         }
         let has_advanced = self.commit_index > before;
@@ -323,9 +326,9 @@ impl Raft {
                 return;
             }
         }
-        // Request the next entries if this message brought new ones, or only duplicates. At cluster
-        // version 1, don't do so after duplicates: the sender answers even a repeated request with
-        // entries, so the duplicates would never end.
+        // Request the next entries if this message brought new ones. From cluster version 2 on,
+        // also do so if it brought only duplicates. At version 1 that would loop forever, because
+        // each extra request is answered with more duplicates.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }
@@ -357,13 +360,14 @@ impl Raft {
         true
     }
 
-    /// Handles relayed entries that leave a gap after this observer's log: asks `feeder` to resend
-    /// from the gap on, at most once per election timeout. A gap arises if entries were lost, this
-    /// node had no space for them, or `feeder` has dropped them.
+    /// At an observer: handles relayed entries that don't connect to its log, because earlier ones
+    /// are missing. Asks the sender, `feeder`, to resend from the first missing entry, at most once
+    /// per election timeout. The missing entries were lost, rejected for lack of disk space, or
+    /// already dropped by `feeder`.
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
-        // Don't ask for the entries to be resent too often: this message may have left the sender
-        // before the previous such request arrived.
+        // Ask for the missing entries at most once per election timeout. If this node has just
+        // asked, the current message was probably sent before that request arrived.
         let is_due =
             before.is_none_or(|restarted_at| now.since(restarted_at) >= self.leader_timeout());
         self.feeding.is_gap_lasting |= is_due && before.is_some();

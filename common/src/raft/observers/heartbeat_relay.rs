@@ -18,8 +18,8 @@ use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::Index;
 use crate::time::Time;
 
-/// An observer's timeouts grow with the number of members that relay the leader's heartbeats to it,
-/// up to this many. A longer chain occurs only if most members are unfit to relay.
+/// An observer waits longer for a relayed heartbeat the more hops it is from the leader. At most
+/// this many hops count. Longer chains occur only if most members are unfit to relay.
 const HOPS_MAX: u8 = 4;
 
 #[derive(Debug, Default)]
@@ -27,18 +27,19 @@ pub(in crate::raft) struct HeartbeatRelay {
     /// The newest of the leader's heartbeats that this node has received through the tree that
     /// relays them to observers.
     last: Option<Relayed>,
-    /// When this node received the leader's newest heartbeat and relayed it to its observers;
-    /// `None` if it did not relay it because it lagged.
+    /// When this node passed the leader's newest heartbeat on to its observers. `None` if it
+    /// withheld that heartbeat, which it does while it lags behind the leader.
     passed: Option<Time>,
-    /// When this observer began to wait for the next heartbeat from its feeder (the member that
-    /// relays the log to it). Reset when a heartbeat arrives, when the feeder changes, and when the
-    /// observer complains about it to the leader.
+    /// The start of this observer's timeout for the next relayed heartbeat. The timeout restarts
+    /// when a heartbeat arrives, when another member starts to relay the log, and when the observer
+    /// reports a failure to the leader.
     last_heard_at: Time,
     /// When this observer began to wait for committed entries that it lacks. Reset whenever entries
     /// arrive.
     waiting_since: Option<Time>,
-    /// The last leader that contacted this observer directly. The observer complains to it if the
-    /// relaying of the log fails. It is kept after an election timeout, since it may still lead.
+    /// The last leader that contacted this observer directly, and to which it reports that relayed
+    /// entries or heartbeats have stopped. Unlike the leader in the node's role, this is not
+    /// cleared by an election timeout: that leader may still be in office.
     pub(in crate::raft) leader: Option<NodeId>,
 }
 
@@ -54,8 +55,9 @@ impl HeartbeatRelay {
         self.waiting_since = None;
     }
 
-    /// The leader's last heartbeat, if this node has recently relayed it. An observer that switches
-    /// to this node is sent it, because the observer may have missed it during the switch.
+    /// The leader's last heartbeat, if this node has recently passed it on to its observers. This
+    /// node sends it to each new observer, which may have missed it while switching from another
+    /// source.
     pub(in crate::raft) fn recent(&self, now: Time) -> Option<Relayed> {
         let (last, passed) = self.last.zip(self.passed)?;
         (now.since(passed) < last.interval() / 2).then(|| last.passed_on())
@@ -77,7 +79,8 @@ impl Relayed {
 }
 
 impl Raft {
-    /// Whether the cluster version has relayed heartbeats.
+    /// Whether observers get the leader's heartbeats relayed by other members, which is so from
+    /// cluster version 2 on.
     pub(in crate::raft) fn has_relay(&self) -> bool {
         self.version() >= 2
     }
@@ -90,8 +93,9 @@ impl Raft {
             && !self.configuration().is_voter(self.config.node)
     }
 
-    /// How long this observer waits for the next relayed heartbeat of the leader. Its election
-    /// timeout is extended by the same time. Zero if the node gets its heartbeats directly.
+    /// How long this observer waits for another member to relay the leader's next heartbeat. This
+    /// time is also added to its election timeout. Zero if the node gets heartbeats directly from
+    /// the leader.
     pub(in crate::raft) fn relay_timeout(&self) -> Duration {
         if !self.depends_on_relay() {
             return Duration::ZERO;
@@ -141,8 +145,8 @@ impl Raft {
         }
     }
 
-    /// Records that the leader has reported `index` as committed, so that this observer expects the
-    /// entry from its feeder.
+    /// At an observer that gets relayed entries: records that the leader has committed up to
+    /// `index`. The observer can then notice if those entries fail to arrive.
     pub(crate) fn expect_commit(&mut self, index: Index) {
         if self.feeder().is_some() {
             self.leader_commit = self.leader_commit.max(index);

@@ -34,8 +34,9 @@ impl ObserverNeedingFeeder<'_> {
     }
 }
 
-/// Builds the tree through which the log is relayed from `roots` to `observers`. Maps each observer
-/// to its parent, and omits the observers for which no parent is available.
+/// Decides which member relays the log to each of the `observers`. The result is a tree below
+/// `roots`, the members that get the log from the leader. Returns a map from each observer to its
+/// parent, without the observers for which no parent is available.
 pub(super) fn arrange(
     roots: &[NodeId],
     observers: &[ObserverNeedingFeeder<'_>],
@@ -48,8 +49,9 @@ pub(super) fn arrange(
         observers.iter().partition(|observer| observer.is_fit);
     let able: BTreeSet<_> =
         fit.iter().map(|observer| observer.node).chain(roots.iter().copied()).collect();
-    // Place the observers that have no usable parent in the relay tree first. They must move
-    // anyway, and if they take the free slots, fewer of the others move.
+    // Sort the observers that need a new parent in the relay tree to the front. They must move
+    // anyway, so let them fill the free slots. Otherwise an observer with a working parent might be
+    // moved there needlessly.
     fit.sort_by_cached_key(|observer| observer.feeder.is_some_and(|feeder| able.contains(&feeder)));
     for mut waiting in [fit, unfit] {
         while tree.add_level(&mut waiting) {}

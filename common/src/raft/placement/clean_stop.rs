@@ -50,9 +50,9 @@ impl Raft {
         self.review_placement();
     }
 
-    /// Confirms the peers' announcements that they are shutting down. A leader withholds the
-    /// confirmation from a voter that it still needs for a change of the voters, so that this voter
-    /// keeps running.
+    /// Answers the peers that have announced their shutdown with `StopConfirmed`, which lets them
+    /// exit. If the leader still needs a stopping voter in order to commit a change of the voters,
+    /// it delays the answer, so that this voter keeps running.
     pub(in crate::raft) fn confirm_stops(&mut self, now: Time, effects: &mut Effects) {
         self.return_confirmation(now, effects);
         for peer in self.placement.stops.unanswered() {
@@ -63,9 +63,10 @@ impl Raft {
         }
     }
 
-    /// Announces this node's shutdown again if the leader has already confirmed it, but now needs
-    /// this node for a change of the voters. The repetition voids the confirmation, so the leader
-    /// knows that the node will keep running (rule 4 of this module).
+    /// Tells the leader that this stopping node will keep running after all, because it is needed
+    /// to commit a change of the voters. Once the leader has confirmed a shutdown, it assumes that
+    /// the node may exit at any time. Sending `Stopping` again cancels that confirmation (rule 4 of
+    /// this module).
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)
@@ -80,9 +81,9 @@ impl Raft {
         self.placement.stops.on_confirmed(from);
     }
 
-    /// Handles the daemon's request to shut down, and announces it to the peers. The node gives up
-    /// leading and campaigning at once, unless it must wait for the peers' confirmation or for a
-    /// change of the voters.
+    /// Begins this node's shutdown, and announces it to the peers. The node may first have to wait
+    /// for their confirmation, or for a change of the voters. After that, it gives up any
+    /// leadership and stops running for leader.
     pub(in crate::raft) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
         self.announce_stop(effects);
         self.placement.stops.on_retire(now);
@@ -120,8 +121,9 @@ impl Raft {
         self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
     }
 
-    /// Whether the voter `member` must delay a shutdown, because the autopilot first has to replace
-    /// stopping voters with other members. Stays true until that change is committed.
+    /// Whether the stopping voter `member` must keep running, because the cluster would lose its
+    /// majority unless other members are promoted first. Stays true until that change of the voters
+    /// is committed.
     fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
             members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
@@ -130,10 +132,11 @@ impl Raft {
             || is_needed_in(self.configurations.at(self.commit_index))
     }
 
-    /// Whether this node must delay its shutdown until the voters have confirmed its announcement.
-    /// It waits only if the voters could change: there are too many, or a non-voter could be
-    /// promoted. Even a non-voter that is down counts, because the leader may have just begun to
-    /// promote it.
+    /// Whether this stopping node is still waiting for voters to confirm its shutdown announcement.
+    ///
+    /// The wait matters only if the leader could be changing the voters, so it is skipped unless
+    /// there is a surplus voter or a promotable non-voter. A non-voter that is down counts too: the
+    /// leader may have just begun to promote it.
     fn awaits_confirmation(&self, now: Time) -> bool {
         let own = self.config.node;
         let members = self.configuration();

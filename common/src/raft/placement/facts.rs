@@ -16,8 +16,9 @@ use crate::time::{Time, millis};
 /// many entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
-/// While voters wait to be replaced before they shut down, an observer must store a test entry
-/// within this time. Otherwise its disk counts as slow when the autopilot chooses whom to promote.
+/// The time that an observer gets to store a test entry when a promotion is urgent, because
+/// stopping voters are waiting to be replaced. An observer that takes longer counts as having a
+/// slow disk, so others are preferred.
 const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
 
 impl Raft {
@@ -73,8 +74,9 @@ impl Raft {
         }
     }
 
-    /// Describes the missing voter, if the cluster has too few because one was demoted. The
-    /// demotion is read from the log, so every member knows of it, including the next leader.
+    /// If the cluster is short of a voter because one was demoted, returns the demoted member and
+    /// its intended `successor`. The demotion is read from the log, so a new leader knows of it
+    /// too.
     fn vacancy(&self, members: &Configuration, successor: Option<NodeId>) -> Option<Vacancy> {
         if members.voters().count() >= members.seats() {
             return None;
@@ -140,9 +142,10 @@ impl Raft {
         spares.filter_map(|node| members.get(node)).map(|member| &member.name).collect()
     }
 
-    /// The members that would make poor voters: those with no connection to some voter, and the
-    /// promotable non-voters with a slow disk. Slow disks are ignored if the leader's disk is slow
-    /// too.
+    /// The members that would make poor voters:
+    ///
+    /// - those that have no connection to some voter;
+    /// - promotable non-voters with a slow disk, unless the leader's disk is slow too.
     fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
         let mut impaired = self.unlinked_members(members);
         if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {

@@ -11,15 +11,16 @@ use crate::raft::message::{MemberAbsence, Message};
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::Time;
 
-/// After a member's link has ended without a stop notice, clients are still directed to the member
-/// for this long.
+/// If a non-voter disconnects without announcing a shutdown, this node keeps offering it to clients
+/// as an endpoint for this long.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 /// Once a non-voter has been down for this long, the entries that it lacks are no longer kept in
 /// memory.
 const LOG_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// A member that has never connected to this leader gets this many election timeouts to do so.
+/// How long a new leader waits for a member's first connection, in election timeouts. Until then,
+/// the member is not removed for being absent.
 const ARRIVAL_TIMEOUTS: u32 = 3;
 
 /// A member that this leader has just added gets this many election timeouts to connect. It must
@@ -37,9 +38,9 @@ impl Raft {
         self.placement.probations.is_unreliable(now, member)
     }
 
-    /// Whether `member` has announced its shutdown, or has had no connection to this node for
-    /// [`GONE_AFTER`] or since this node started. Never true of this node. Clients are not directed
-    /// to such a non-voter.
+    /// Whether `member` seems to have left, so that clients should not be directed to it if it is a
+    /// non-voter. True if it has announced its shutdown, has been disconnected for [`GONE_AFTER`],
+    /// or has never connected since this node started. Always false for this node.
     pub(crate) fn is_gone(&self, now: Time, member: NodeId) -> bool {
         let unlinked_at = self.placement.probations.unlinked_at(member);
         let is_long = unlinked_at.is_none_or(|at| now.since(at) >= GONE_AFTER);
@@ -72,8 +73,8 @@ impl Raft {
         others.filter(|node| !self.is_connected(*node))
     }
 
-    /// Passes the current health of a connected member, or of this node, to the autopilot's record
-    /// of failures.
+    /// Records whether `member` is healthy or stalled now, in the failure history that is used to
+    /// choose reliable voters. `member` is a connected peer or this node.
     pub(in crate::raft) fn record_health(&mut self, now: Time, member: NodeId) {
         let is_fit = self.is_fit(member);
         let is_stalled = self.progress_of(member) == MemberProgress::Stalled;
@@ -87,9 +88,9 @@ impl Raft {
             && !self.is_stopping(member)
     }
 
-    /// Updates a peer's downtime and failure count when it connects. An earlier disconnection is
-    /// counted only now, because only `hello` shows whether the peer had crashed or just lost the
-    /// connection.
+    /// Updates a peer's downtime and failure count when it connects. Its last disconnection is
+    /// counted as a failure only now, because the handshake (`hello`) is needed to tell a crash
+    /// from a lost connection.
     pub(in crate::raft) fn record_link_up(
         &mut self,
         now: Time,
@@ -100,8 +101,9 @@ impl Raft {
         self.placement.absences.on_link_up(peer);
         let (kind, unlinked_at) =
             self.placement.probations.on_link_up(now, peer, hello.incarnation);
-        // Find out whether the peer had announced a shutdown. Forget the announcement only if the
-        // peer has restarted, since a stopping peer may reconnect just before it exits.
+        // Find out whether the peer had announced a shutdown, in which case its disconnection was
+        // no failure. After a restart of the peer, clear the announcement. After a mere reconnect,
+        // keep it: the peer may still be about to exit.
         let has_announced = match kind {
             Return::First | Return::Restarted => self.placement.stops.on_restart(peer),
             Return::Reconnected | Return::Excused => self.is_stopping(peer),
@@ -115,8 +117,8 @@ impl Raft {
         if !self.supports(peer, 5) {
             self.placement.probations.on_uptime(now, peer, Duration::ZERO);
         }
-        // Only a voter counts a lost connection as a failure of the peer. A non-voter would blame
-        // voters for connections that they don't need.
+        // Count a lost connection as a failure of the peer only if this node is a voter. The peer
+        // does not need its connections to non-voters, so losing one does not make it a bad voter.
         let votes = self.configuration().is_voter(self.config.node);
         if may_have_failed && kind == Return::Reconnected && votes {
             self.placement.probations.count(now, peer, unlinked_at, Duration::ZERO);
@@ -133,9 +135,12 @@ impl Raft {
     pub(in crate::raft) fn record_link_down(&mut self, now: Time, peer: NodeId) {
         let members = self.configurations.latest();
         let is_reached = |voter| voter == self.config.node || self.is_connected(voter);
-        // Don't count the lost connection against the peer if the fault may be this node's. The
-        // signs are: it reaches no majority; all its connections ended at once (a sole voter always
-        // has a majority); or its disk may hang, which drops healthy connections.
+        // Don't count the lost connection as a failure of the peer if this node may be at fault:
+        //
+        // - it can't reach a majority;
+        // - it has lost all its connections at once (this catches a sole voter, which always is a
+        //   majority);
+        // - its disk may be hanging, which makes it drop healthy connections.
         let have_all_links_ended = self.peers.is_empty()
             && self.placement.probations.has_lost_link_within(now, self.config.election_timeout);
         let is_cut_off =
@@ -149,14 +154,14 @@ impl Raft {
         self.placement.profiles.on_peer_down(peer);
     }
 
-    /// Sends the peers this node's counts of member failures, after it has lost its connection to
-    /// `failed`. No other member may have seen that failure. Non-voters need the counts only for
-    /// the `health` command, and get them only if `failed` is a voter.
+    /// Tells the peers that this node's connection to `failed` was interrupted, by sending them its
+    /// failure counts. They may not have seen that failure themselves. Non-voters are told only if
+    /// `failed` is a voter, since they use the counts only for the `health` command.
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // Skip voters that don't support cluster version 5. They would count this failure
-            // twice: now, and when `failed` reconnects to them.
+            // Don't notify a voter whose release predates cluster version 5. It would count the
+            // failure twice: once from this message, and again when `failed` reconnects to it.
             let is_notified = if members.is_voter(peer) {
                 self.supports(peer, 5)
             } else {
@@ -195,8 +200,9 @@ impl Raft {
         effects: &mut Effects,
     ) {
         if self.placement.probations.on_uptime(now, from, uptime) {
-            // The peer's uptime confirms that it has crashed. Send it its updated failure count, so
-            // that the `health` command shows the crash on that peer too.
+            // The uptime shows that `from` has crashed and restarted, which has raised its failure
+            // count. Send it the new counts, so that the `health` command on `from` shows the crash
+            // too.
             self.send_failures(now, from, effects);
         }
         self.merge_failures(now, counts);
@@ -221,8 +227,9 @@ impl Raft {
         self.merge_failures(now, aged);
     }
 
-    /// Hands this node's copy of the members' absence times to a new `leader`, which may be this
-    /// node itself.
+    /// After a leader change, passes on how long each member has been down or behind, so that these
+    /// times don't restart from zero. Sends them to the new `leader`, or resumes counting if this
+    /// node is the new leader.
     pub(in crate::raft) fn pass_on_absences(
         &mut self,
         now: Time,
@@ -250,9 +257,9 @@ impl Raft {
             return;
         }
         let RaftRole::Leader(leader) = &self.role else { return };
-        // A voter is reporting how long members were absent under the previous leader. Ignore the
-        // members that have worked under this leader since, unless they still count as unreliable
-        // after a recent failure.
+        // A voter reports how long members were absent under the previous leader. That is obsolete
+        // for a member that has since answered this leader without being stalled, so drop it. But
+        // keep it if the member has failed recently and still counts as unreliable.
         listed.retain(|(node, _)| {
             let progress = leader.progress.get(node);
             progress.is_some_and(|progress| {

@@ -44,9 +44,9 @@ impl ProfileExchange {
 }
 
 impl Raft {
-    /// Sends this node's settings, such as its zone, to the leader if the configuration records
-    /// different ones. If they match, offers to take over the leadership when this node is in the
-    /// zone preferred for leaders and the leader is not.
+    /// Sends the leader this node's settings, such as its zone, if the configuration has outdated
+    /// ones. Otherwise, offers to take over the leadership if this node is in the zone preferred
+    /// for leaders and the current leader is not.
     pub(in crate::raft) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
         let is_due =
             now >= self.placement.profiles.next_send_at && self.version() >= 3 && self.is_member();
@@ -91,11 +91,12 @@ impl Raft {
             && !members.is_permanent_observer(own)
     }
 
-    /// Whether this node must prevent its own promotion, because it runs with `--observer` but the
-    /// configuration does not record that yet.
+    /// Whether this node must keep the leader from promoting it, which it does by reporting that it
+    /// is still catching up. That is needed while it runs with `--observer`, but the configuration
+    /// does not record the flag yet.
     ///
-    /// Before cluster version 4 the flag can't be recorded at all, which may last for a whole
-    /// upgrade. In that case this is true only while the leader may be looking for a new voter.
+    /// Before cluster version 4 the flag can't be recorded, so the false report could last for a
+    /// whole upgrade. It is then made only while the leader may be looking for a new voter.
     pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
         self.is_unrecorded_observer()
@@ -144,8 +145,9 @@ impl Raft {
     /// to take over. The autopilot considers the offer in its next decision.
     pub(in crate::raft) fn note_volunteer(&mut self, now: Time, from: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        // Ignore offers to take over early in the term. An operator may have just moved the
-        // leadership away from a node, and needs time to stop that node before it leads again.
+        // A new leader ignores offers to take over for a while. An operator may have just moved the
+        // leadership away from `from` in order to stop it, and `from` should not get it straight
+        // back.
         let has_waited =
             now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN;
         if has_waited && leader.progress.get(&from).is_some_and(|progress| !progress.feed.lags(now))

@@ -9,13 +9,15 @@ use crate::raft_mode::message::{Ask, Message};
 use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 
-/// Messages forwarded to the leader get consecutive ids, from a range of this size that each
-/// process picks at random. No process forwards this many.
+/// The size of the range of ids that one process uses for the messages it forwards to the leader.
+/// Each process picks its range at random, so that ids are not reused after a restart. No process
+/// forwards enough messages to exhaust it.
 const FORWARDS_MAX: u64 = 1_000_000_000;
 
-/// The forwarded requests that leaders have yet to answer.
+/// The client requests that this node has forwarded to a leader, and that are not answered yet.
 ///
-/// Invariant: message numbers only grow, so a leader can ignore duplicates (R26).
+/// Invariant: each forwarded message has a higher id than the one before, so the leader can
+/// recognize duplicates (R26).
 #[derive(Debug)]
 pub(super) struct ForwardedRequests {
     /// Reads that will be forwarded together, in one message.
@@ -85,8 +87,9 @@ impl ForwardedRequests {
         self.close(|forward| forward.node == node)
     }
 
-    /// Removes each unanswered message to a leader before `term`, if all its requests are safe to
-    /// repeat. Returns the requests of the removed messages.
+    /// Stops waiting for answers from the leaders of terms before `term`, and returns the affected
+    /// client requests, to be retried. A forwarded message stays pending if any of its requests is
+    /// unsafe to repeat.
     pub(super) fn on_new_term(
         &mut self,
         term: u64,

@@ -8,8 +8,9 @@ use crate::raft_mode::clients::{ClientRequests, lock_waiters};
 use crate::raft_mode::responder::RaftResponder;
 
 impl ClientRequests {
-    /// Answers the clients that wait for a lock under the fencing `token`, after the leader has
-    /// reported that their request was granted or has ended.
+    /// Handles the leader's report that a waiting lock request was granted (`is_granted`) or has
+    /// ended without the lock, and answers its clients. The request is identified by its fencing
+    /// `token`.
     pub(in crate::raft_mode) fn on_claim_decided(
         &mut self,
         token: u64,
@@ -70,8 +71,9 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a request whose unlock was applied. If the unlock has withdrawn a claim that timed
-    /// out or was cancelled, the client gets `Busy`.
+    /// Answers the client after an unlock was applied. The unlock may be this node's own doing, to
+    /// take a timed-out or cancelled lock request out of the lock's queue. In that case the client
+    /// gets the error `Busy` instead of `reply`.
     pub(super) fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
             let message = "gave up waiting for the lock, and left its queue";

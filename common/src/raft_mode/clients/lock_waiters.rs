@@ -19,17 +19,17 @@ use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// How often a lagging node asks the leader about its waiting lock claims. A lock that is granted
-/// to one of them stays unused for at most this long.
+/// How often a lagging node asks the leader whether its clients' waiting lock requests were
+/// granted. This bounds how long a client holds a lock without being told.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The lock claims of this node's clients that wait for their lock. Each is also in
+/// The requests of this node's clients that are waiting to acquire a lock. Each is also stored in
 /// `PendingRequests`.
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
-    /// The client requests that wait for a lock, each with the fencing token that identifies its
-    /// place in the lock's queue. Several may share a token, because a client that reconnects may
-    /// repeat its request before the old connection is closed.
+    /// The waiting lock requests, as `(fencing token, request)`. The token identifies a place in
+    /// the lock's queue. Two requests can share one: a client may reconnect and repeat its request
+    /// before its old connection is closed.
     waiting: BTreeSet<(u64, RequestId)>,
     /// The lock requests that were granted or ended since the last call of `take_decisions`,
     /// including those of other nodes' clients.
@@ -54,7 +54,8 @@ impl LockWaiters {
         std::mem::take(&mut self.decisions)
     }
 
-    /// Returns all waiting claims if it is time to poll the leader about them, and none otherwise.
+    /// Returns all waiting lock requests, with their fencing tokens, if it is time to ask the
+    /// leader whether they were granted. Otherwise returns an empty set.
     pub(super) fn take_due(&mut self, now: Time) -> BTreeSet<(u64, RequestId)> {
         if self.waiting.is_empty() || now < self.next_poll_at {
             return BTreeSet::new();
@@ -69,8 +70,9 @@ impl LockWaiters {
         self.waiting.range((token, id(0))..=(token, id(u64::MAX))).map(|(_, id)| *id).collect()
     }
 
-    /// Returns all waiting claims after a snapshot was installed. The caller must look each up in
-    /// the new state, because the entries that decided them were skipped.
+    /// Called after a snapshot was installed. Returns all waiting lock requests, with their fencing
+    /// tokens. The caller must look each up in the new state, because the snapshot may have skipped
+    /// the entry that granted or ended it.
     pub(super) fn on_snapshot(&mut self) -> BTreeSet<(u64, RequestId)> {
         self.decisions.clear();
         self.waiting.clone()

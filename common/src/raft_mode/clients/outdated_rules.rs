@@ -8,9 +8,9 @@ use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
 
-/// Returns the digest (hash) of the access rules with which this node authorized a write, if those
-/// rules may be outdated. The digest is sent with the write, and the leader accepts the write only
-/// if its own rules match.
+/// Returns the hash of the access rules with which this node authorized a write, if they may be
+/// outdated. The hash is forwarded with the write, and the leader rejects the write unless its own
+/// rules have the same hash. `None` means that the leader does no such check.
 pub(super) fn rules_to_confirm(
     pending: &PendingRequest,
     replica: &Replica,
@@ -23,8 +23,9 @@ pub(super) fn rules_to_confirm(
     unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
 }
 
-/// Fails if this node authorized the request with access rules that may be outdated. Used for
-/// administrative requests: unlike writes, they carry no hash of the rules for the leader to check.
+/// Fails if this node authorized an administrative request with access rules that may be outdated.
+/// For writes the leader does this check, but administrative requests carry no hash of the rules
+/// for it to compare.
 pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result<(), Failure> {
     if pending.rules.is_some_and(|digest| digest != replica.rules_digest() || lags(replica)) {
         return Err(not_ready("the node lags, and may have outdated access rules"));
@@ -32,9 +33,9 @@ pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result
     Ok(())
 }
 
-/// Fails a write that lacks its etcd user name if the cluster may have reached version 3 by now.
-/// Writes encoded before that version omit the user, so the leader could not check the user's
-/// permissions.
+/// Fails a write whose etcd user name was left out, if the leader may now need that name to check
+/// permissions. The name is left out of writes that arrive before cluster version 3, and the
+/// cluster may have been upgraded since.
 pub(super) fn check_omission(
     pending: &PendingRequest,
     replica: &Replica,
@@ -48,8 +49,9 @@ pub(super) fn check_omission(
     Ok(())
 }
 
-/// Whether a call must be stopped if the access rules change while it is under way. Renewing and
-/// releasing are exempt, so that an unrelated change does not end a user's leases and locks.
+/// Whether `call` must be rejected if the access rules change between its authorization and its
+/// execution. False for renewing or releasing a lease or lock, so that an unrelated change of the
+/// rules does not cost a user those. Also false for privileged users.
 pub(super) fn depends_on_rules(call: &Call) -> bool {
     use Request::{LeaseKeepAlive, LeaseKeepAliveUnlogged, LeaseRevoke, Resign, Unlock};
     let is_of_holder = matches!(
