@@ -89,9 +89,9 @@ pub enum Message {
 }
 
 impl Message {
-    /// Returns whether this is a heartbeat between members. Clusters of every mode use broadcast
-    /// mode's messages for that. `SyncRefused` counts too, because it doubles as a keep-alive while
-    /// a disk write holds back the real heartbeats.
+    /// Returns whether this message is a heartbeat between members. Heartbeats are `Broadcast`
+    /// messages, whatever the cluster's mode. `SyncRefused` counts as one, because it is also sent
+    /// as a keep-alive while the real heartbeats wait for a disk write.
     pub fn is_heartbeat(&self) -> bool {
         use broadcast::message::Message::{Compare, Heartbeat, SyncRefused};
         matches!(self, Self::Broadcast(Heartbeat(_) | Compare(..) | SyncRefused { .. }))
@@ -134,7 +134,8 @@ pub type Task = protocol::Task<Snapshot>;
 /// A node's persistent identity, with the members of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node, its cluster and the members. Despite its name, this field is used in every mode.
+    /// The ids of this node and its cluster, and the member list. Despite the field's name, it is
+    /// used in every consistency mode.
     pub broadcast: membership::Record,
     /// The mode in which the cluster was created.
     pub mode: Mode,
@@ -193,16 +194,17 @@ pub struct Node {
     /// pairs of members instead.
     probing: Option<PeerProbeDriver>,
     broadcast: BroadcastReplica,
-    /// `None` in a cluster created in broadcast mode, or before the node has joined one.
+    /// The Raft-replicated part of this node. `None` until the node has joined a cluster, and
+    /// always in a cluster that was created in broadcast mode.
     raft_mode: Option<RaftMode>,
-    /// Present only together with `raft_mode`, which decides on the members and the keys' modes.
+    /// The part of this node that serves keys in causal mode. It exists only together with
+    /// `raft_mode`, because Raft decides who the members are, and which keys are causal.
     causal: Option<Causal>,
-    /// When the wall clock was last read, and the Unix time in milliseconds that it showed. When
-    /// the node joins a cluster, it passes this reading to raft mode and causal mode, which start
-    /// only then.
+    /// The last reading of the wall clock, as `(monotonic time, Unix time in milliseconds)`. Raft
+    /// mode and causal mode start only when the node joins a cluster, and get this reading then.
     wall_clock: Option<(Time, u64)>,
-    /// When this node heard of the last backup, and the report of that backup. Only a cluster
-    /// without a log uses this field.
+    /// The latest known report of a completed backup, and when this node received it. It is used
+    /// only in a cluster without a Raft log; other clusters record backups in the log.
     known_backup: Option<(Time, LastBackup)>,
     watches: Watches,
     /// The hash of the mode table when the watches were last updated for it. A different hash means
@@ -212,27 +214,30 @@ pub struct Node {
     /// Whether the code that drives this node, such as the daemon, builds the replies to invitation
     /// and backup requests. Set by [`Self::delegate_replies`].
     delegates_replies: bool,
-    /// The invitation and backup replies that the code which drives this node has yet to take and
-    /// build. Each comes with what must be on disk before the reply is sent.
+    /// Invitation and backup requests whose replies the daemon (or simulator) must build, and has
+    /// not collected yet. Each comes with what must be on disk before its reply may be sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
     open_reads: OpenReadAccessTracker,
-    /// The Lamport clock. It counts this node's steps, and exceeds the clock of every received
-    /// message.
+    /// This node's Lamport clock. It advances with every input that the node handles, and stays
+    /// ahead of the clocks in received messages.
     clock: u64,
     /// The free disk space that was last reported to the protocols.
     free_space: FreeSpace,
-    /// The size of the largest record that the last flush postponed for lack of disk space.
+    /// The size of the largest log record whose write was postponed because the disk was full. The
+    /// next check for free space tries to reserve this much extra.
     postponed_bytes: usize,
     /// When the disk's capacity was last measured, and the result.
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
-    /// Set while a prefix's mode is about to change, and this node has no keys with that prefix.
-    /// The first number is the change's log index. The second is the position in causal mode's log
-    /// that must be durable before the node reports "no keys", so that a crash can't bring deleted
+    /// This node's pending confirmation that a prefix has no keys here, which is needed before the
+    /// prefix's consistency mode can change. It is
+    /// `(Raft index of the mode change, position in causal mode's log)`.
+    ///
+    /// The confirmation waits until that position is on disk. Otherwise a crash could bring deleted
     /// keys back.
     empty_mode_change: Option<(u64, u64)>,
-    /// The id of the Raft configuration whose member list was last passed on to causal mode, to
-    /// detect changes of membership.
+    /// The log entry of the last Raft configuration whose members were passed to causal mode. If
+    /// the current configuration has another id, causal mode's member list needs updating.
     applied_configuration: Option<EntryId>,
     /// Raft settings from [`Self::set_policy`] that have yet to be passed to `raft_mode`. They wait
     /// here because `raft_mode` exists only once the node has a log.
@@ -256,7 +261,8 @@ impl Protocol for Node {
         self.tick_clock(&Input::Tick, effects);
         effects.needing(DurabilityRequirement::Visible, |effects| {
             self.send_probes(now, effects);
-            // Broadcast mode goes first: it saves the node's identity, which must precede the log.
+            // Flush `broadcast` first, whatever the cluster's mode. It writes this node's identity
+            // record, which must be saved before any log record.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             if let Some(raft_mode) = &mut self.raft_mode {
                 if let Some(policy) = self.policy.take() {
@@ -429,8 +435,8 @@ impl Node {
         self.broadcast.allow_incremental_repair(peer);
     }
 
-    /// Records that `bytes` of a snapshot have been sent to the member `to`. This handler of
-    /// [`Input::SnapshotProgress`] is public because released programs call it.
+    /// Records that `bytes` of a snapshot have been sent to the member `to`. New code passes
+    /// [`Input::SnapshotProgress`] instead; this method is public only for backward compatibility.
     #[doc(hidden)]
     pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
         if let Some(raft_mode) = &mut self.raft_mode {

@@ -26,24 +26,26 @@ use crate::modes::ModeTable;
 /// continuous backups. It suffices for about 50,000 grants or renewals of leases.
 const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The memory limit for the key changes that a continuous backup has yet to fetch: several seconds
-/// of writes at network speed. The log entry with the largest changes is not counted, so that one
-/// large delete does not evict the changes just before it.
+/// The memory limit for key changes that wait to be fetched by a continuous backup. It holds
+/// several seconds of writes at network speed. Beyond it, the oldest changes are dropped.
+///
+/// The changes of the single largest log entry don't count towards the limit. Otherwise one large
+/// delete would push out everything before it.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The approximate memory overhead of one record in the journal, excluding the table rows, or the
-/// key and value, that the record holds.
+/// The approximate fixed memory cost of each record that is buffered for continuous backups. The
+/// size of the record's data is added to this.
 const BASE_BYTES: usize = 256;
 
 /// The most log entries whose table changes the backup journal can hold within its memory limit.
 pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
 
-/// The recent changes of a node's replicated state, kept for continuous backups. Cloning is O(1).
+/// Buffers the recent changes of a node's replicated state for continuous backups. Cloning is O(1).
 ///
 /// Invariants:
 ///
-/// - `steps` has every change to leases, locks and the other tables since the log entry `origin`.
-/// - `tables` is the result of applying all `steps`.
+/// - `steps` has every change to the tables (leases, locks and so on) after the log entry `origin`.
+/// - `tables` has copies of the tables as they are after the last of these changes.
 /// - `bytes` is the size of `steps`.
 #[derive(Debug, Clone)]
 pub struct Journal {
@@ -51,13 +53,13 @@ pub struct Journal {
     steps: Vector<Arc<JournalRowDelta>>,
     bytes: usize,
     tables: JournalTableCopies,
-    /// The revision after the last recorded log entry.
+    /// The store's revision after the last log entry that this journal recorded.
     revision: u64,
     backlog: Option<JournalKeyChanges>,
 }
 
-/// Describes a log entry for continuous backups: its index, the revision after it was applied, its
-/// timestamps, and how many items the journal or backup stores for it.
+/// The point that a continuous backup has reached after one Raft log entry. `revision` is the
+/// store's revision after that entry. `items` counts the changes that are stored for the entry.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct JournalEntryPosition {
     pub(crate) index: u64,
@@ -67,8 +69,8 @@ pub(crate) struct JournalEntryPosition {
     pub(crate) items: u64,
 }
 
-/// A step of the journal: the table rows that one log entry removed and added, encoded with
-/// postcard.
+/// What one Raft log entry changed in the tables other than keys (leases, locks and so on), kept
+/// for continuous backups. Each removed or added row is encoded with postcard.
 #[derive(Debug)]
 pub(crate) struct JournalRowDelta {
     pub(crate) mark: JournalEntryPosition,
@@ -95,8 +97,9 @@ struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
-    /// The log entry whose changes take the most memory, as (revision after the entry, bytes).
-    /// These bytes don't count towards [`BACKLOG_BYTES_MAX`].
+    /// The largest Raft log entry among the buffered changes, as
+    /// `(its revision, bytes of its changes)`. It is exempt from [`BACKLOG_BYTES_MAX`], so that one
+    /// huge delete does not push out all other changes.
     largest: (u64, usize),
 }
 
@@ -156,8 +159,9 @@ impl Journal {
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
         let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
-        // If the backup has fetched every change, drop them all at once. This is cheap: the
-        // backup's clone of the journal still shares the changes, so they are not freed here.
+        // Fast path: the backup has fetched every buffered change, so drop the whole buffer at
+        // once. That is cheap, because the backup still holds a reference to it, and nothing is
+        // freed here.
         if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
             *backlog = JournalKeyChanges::after(last.revision);
         }
@@ -166,8 +170,9 @@ impl Journal {
         }
     }
 
-    /// Replaces this journal with `later`, a clone in which a background job has recorded another
-    /// log entry. A call of [`Self::keep_after`] that was made during the job stays in effect.
+    /// Replaces this journal with `later`, a clone that a background job has advanced by one log
+    /// entry. Meanwhile a backup may have reported progress through [`Self::keep_after`], which the
+    /// clone has missed. That progress is carried over.
     pub(crate) fn replace(&mut self, later: Self) {
         let earlier = std::mem::replace(self, later);
         self.keep_after(earlier.backlog.map(|backlog| backlog.after));
@@ -180,9 +185,11 @@ impl Journal {
         Some(backlog.changes.iter().skip_while(move |change| change.revision <= revision))
     }
 
-    /// Returns the table changes of the most recent log entries, oldest first. It goes back until
-    /// `is_wanted` rejects an entry. Also returns the position of the last known entry before the
-    /// returned ones.
+    /// Returns the newest changes to the tables (leases, locks and so on), one item for each log
+    /// entry, oldest first. Entries are collected backwards from the newest, until `is_wanted`
+    /// returns `false`.
+    ///
+    /// The first result is the position of the last recorded entry before the returned ones.
     pub(crate) fn newest(
         &self,
         is_wanted: impl Fn(&JournalEntryPosition) -> bool,

@@ -19,16 +19,17 @@ use crate::key::Key;
 /// The most leases that can exist at the same time.
 pub const LEASES_MAX: usize = 1_000_000;
 
-/// The approximate size of a lease, and of each of its keys and claims, in bytes.
+/// Estimates for memory accounting: `LEASE_BYTES` for each lease, and `MEMBER_BYTES` for each key
+/// or lock that is attached to a lease.
 const LEASE_BYTES: u64 = 256;
 const MEMBER_BYTES: u64 = 64;
 
-/// A time that the clock in Raft's log entries never reaches. It marks an *unlogged* lease, one
-/// that is renewed without log entries.
+/// An expiry time that is never reached. An `ends_ms` at or above it marks a lease whose renewals
+/// are not written to the Raft log (an *unlogged* lease).
 ///
-/// The `ends_ms` of such a lease is this constant plus the index of the last log entry that granted
-/// or renewed it. With this encoding, both kinds of lease have the same snapshot format, so earlier
-/// versions can restore a backup.
+/// For such a lease, `ends_ms - NEVER_MS` is the index of the last log entry that granted or
+/// renewed it. Reusing `ends_ms` keeps the snapshot format unchanged, so that earlier releases can
+/// restore a backup.
 const NEVER_MS: u64 = 1 << 63;
 
 /// A lease: a time to live, and the keys and lock claims that end with it.
@@ -36,15 +37,16 @@ const NEVER_MS: u64 = 1 << 63;
 pub struct Lease {
     /// How long the lease lasts after each renewal.
     pub ttl_ms: u64,
-    /// When the lease expires, by the log's clock. For an unlogged lease, whose renewals are not in
-    /// the log, it is a time that this clock never reaches.
+    /// When the lease expires, on the replicated clock that leaders write into Raft log entries. If
+    /// the lease's renewals bypass the log, this is a sentinel that the clock never reaches.
     pub ends_ms: u64,
     /// The keys that are removed when the lease ends.
     pub keys: OrdSet<Key>,
-    /// The locks that are claimed under this lease, each with the token of its claim.
+    /// The locks that this lease holds or waits for: each lock's name, and the request's fencing
+    /// token.
     pub locks: OrdMap<Key, u64>,
-    /// Whether the lease was created for the TTL of a single key. If so, it ends as soon as it has
-    /// no key and no claim.
+    /// Whether the lease was created implicitly, by a put with a TTL. Such a lease is removed as
+    /// soon as no key or lock is attached to it.
     pub is_own: bool,
     /// The user who created the lease.
     pub owner: Option<Actor>,
@@ -71,8 +73,9 @@ impl Lease {
         first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
     }
 
-    /// If this lease is renewed without log entries (an *unlogged* lease), returns the index of the
-    /// last log entry that did grant or renew it. Returns `None` for an ordinary lease.
+    /// Returns the index of the last Raft log entry that granted or renewed this lease, if its
+    /// renewals normally bypass the log. Returns `None` for an ordinary lease, whose renewals are
+    /// all logged.
     pub(crate) fn logged_at(&self) -> Option<u64> {
         self.ends_ms.checked_sub(NEVER_MS)
     }
@@ -94,8 +97,8 @@ pub struct Leases {
     replaced: ReplacedLeaseRows,
 }
 
-/// The previous versions of the leases that the last log entry changed (`None` for a new lease).
-/// They are not part of the replicated state, so any two values of this type compare as equal.
+/// Each lease that the last applied log entry changed, as it was before (`None` if it is new). This
+/// is local bookkeeping and not replicated state, so `==` always returns `true` for this type.
 #[derive(Debug, Clone, Default)]
 struct ReplacedLeaseRows(BTreeMap<LeaseId, Option<Row>>);
 
@@ -129,7 +132,8 @@ impl Row {
         Self::ending(id, ttl_ms, now_ms.saturating_add(ttl_ms))
     }
 
-    /// Creates a lease without an owner that expires at `ends_ms`, by the log's clock.
+    /// Creates the snapshot row of a lease without an owner. `ends_ms` is its expiry, on the clock
+    /// that leaders write into Raft log entries.
     pub(crate) fn ending(id: LeaseId, ttl_ms: u64, ends_ms: u64) -> Self {
         Self { id, ttl_ms, ends_ms, is_own: false, owner: None }
     }
@@ -145,7 +149,8 @@ impl Leases {
         self.all.get(&id)
     }
 
-    /// Returns the token of the claim that the lease `id` has to the lock `name`, if any.
+    /// Returns the fencing token with which the lease `id` holds or waits for the lock `name`, if
+    /// it does.
     pub fn token_of(&self, id: LeaseId, name: &Key) -> Option<u64> {
         self.get(id)?.locks.get(name).copied()
     }
@@ -195,8 +200,9 @@ impl Leases {
         self.set_end(id, |ttl_ms| now_ms.saturating_add(ttl_ms))
     }
 
-    /// Renews a lease through the log entry at `index`, and makes it *unlogged*: its later renewals
-    /// need no log entries. Returns its TTL, or `None` if the lease does not exist.
+    /// Renews a lease, and lets its later renewals bypass the Raft log (an *unlogged* lease).
+    /// `index` is the log entry that is being applied. Returns the lease's TTL, or `None` if the
+    /// lease does not exist.
     pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }
@@ -251,9 +257,9 @@ impl Leases {
         self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
     }
 
-    /// Iterates over the leases that are renewed without log entries, as `(ends_ms, id)`. To resume
-    /// an iteration, pass its last item as `position`. A lease keeps its place in this order until
-    /// a log entry changes the lease.
+    /// Iterates over the leases whose renewals bypass the Raft log, as `(ends_ms, id)` in ascending
+    /// order. To resume, pass the last returned item as `position`. Only a log entry can move a
+    /// lease in this order.
     pub(crate) fn unlogged_after(
         &self,
         position: Option<(u64, LeaseId)>,
@@ -276,9 +282,8 @@ impl Leases {
         self.end_if_own_and_unused(id);
     }
 
-    /// Removes the lease `id` if it was created for a single key's TTL, and has no key left. A
-    /// lease that still has lock claims is kept, because removing it here would leave those claims
-    /// unreleased forever.
+    /// Removes the lease `id` if a put with a TTL created it, and nothing is attached to it any
+    /// more. Attached locks keep it alive too, because this function would not release them.
     fn end_if_own_and_unused(&mut self, id: LeaseId) {
         let is_over = |lease: &Lease| lease.keys.is_empty() && lease.locks.is_empty();
         if self.get(id).is_some_and(|lease| lease.is_own && is_over(lease)) {
@@ -312,15 +317,17 @@ impl Leases {
         self.replaced.0.clear();
     }
 
-    /// Returns `(before, after)` for each lease that the last log entry changed, for continuous
-    /// backups. The changes of other tables are found by comparing copies, but leases change too
-    /// often for that.
+    /// Returns `(before, after)` for each lease that the last applied log entry changed. `None`
+    /// means that the lease did not exist, or no longer does.
+    ///
+    /// Continuous backups use this. Leases change too often to find the changes by comparing copies
+    /// of the table.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Option<&Row>, Option<Row>)> {
         let now = |id: LeaseId| self.get(id).map(|lease| Row::of(id, lease));
         self.replaced.0.iter().map(move |(id, before)| (before.as_ref(), now(*id)))
     }
 
-    /// The leases that the last entry has granted, renewed or ended.
+    /// The ids of the leases that the most recently applied log entry granted, renewed or ended.
     pub(crate) fn changed(&self) -> impl Iterator<Item = LeaseId> {
         self.replaced.0.keys().copied()
     }

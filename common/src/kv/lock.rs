@@ -18,8 +18,8 @@ use crate::kv::map_diff::difference;
 use crate::ops::locks::Sharing;
 use crate::value::Value;
 
-/// The most unclaimed locks whose last tokens are remembered. Beyond this, the lock with the oldest
-/// token is forgotten, and writes that are fenced by its token are refused.
+/// The most free locks (no holder, no waiter) whose last fencing tokens stay valid. Beyond this,
+/// the lock with the oldest token is forgotten, and writes that present that token are refused.
 const IDLE_MAX: usize = 16_384;
 
 /// The approximate size of a claim beyond its value and the lock's name, in bytes.
@@ -46,8 +46,8 @@ struct LockQueue {
     claims: OrdMap<u64, Claim>,
     /// The tokens of the granted claims, which are always the first ones in `claims`.
     holders: OrdSet<u64>,
-    /// The tokens of holders that have released the lock since its last grant. They stay valid for
-    /// fencing until the next grant.
+    /// The fencing tokens of clients that have released this lock. Writes with these tokens are
+    /// still accepted, until the lock is next granted.
     former: OrdSet<u64>,
 }
 
@@ -78,9 +78,9 @@ pub struct Held<'a> {
 ///
 /// Invariants:
 ///
-/// - `fences` maps each valid token to its lock.
-/// - `idle` has the locks that nobody holds or waits for, each under its lowest valid token.
-/// - `claims` and `bytes` are the number and the size of all granted or waiting lock requests.
+/// - `fences` maps each valid token to its lock's name.
+/// - `idle` lists the locks that nobody holds or waits for, keyed by their lowest valid token.
+/// - `claims` counts all lock requests, granted or waiting. `bytes` is their total size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Locks {
     all: OrdMap<Key, LockQueue>,
@@ -95,8 +95,9 @@ pub struct Locks {
 pub enum Row {
     /// A claim, with its lock and token.
     Claim(Key, u64, Claim),
-    /// A lock's name, and a fencing token that is still valid because it belongs to a current or
-    /// the most recent holder. In a snapshot, these rows follow all `Claim` rows.
+    /// A lock's name, and a fencing token that is still valid for it. The token belongs to a
+    /// current holder, or to one that has released the lock since it was last granted. In a
+    /// snapshot, these rows follow all `Claim` rows.
     Valid(Key, u64),
 }
 
@@ -141,7 +142,8 @@ impl Locks {
         queue.claims.contains_key(&token).then(|| queue.holders.contains(&token))
     }
 
-    /// The lease of a claim.
+    /// Returns the lease behind the request `token` for the lock `name`; `None` if there is no such
+    /// request.
     pub fn lease_of(&self, name: &Key, token: u64) -> Option<LeaseId> {
         Some(self.all.get(name)?.claims.get(&token)?.lease)
     }
@@ -178,8 +180,8 @@ impl Locks {
         self.all.iter().filter(|(_, queue)| !queue.holders.is_empty()).map(|(name, _)| name)
     }
 
-    /// Adds a claim at the end of the lock's queue, and returns whether it is granted at once.
-    /// Grants are appended to `turns`.
+    /// Adds a client's request (`claim`) to the end of the lock's queue. Returns whether it is
+    /// granted at once. An event for each resulting grant is appended to `turns`.
     pub fn claim(
         &mut self,
         name: Key,
@@ -291,8 +293,9 @@ impl Locks {
             Row::Claim(name, token, claim) => self.add(&name, token, claim),
             Row::Valid(name, token) => {
                 let queue = self.all.entry(name.clone()).or_default();
-                // `idle` lists each unclaimed lock under its lowest token. A snapshot's rows are
-                // sorted by token, so the lock's first row has that token.
+                // If nobody holds or waits for this lock, list it in `idle`, keyed by its lowest
+                // token. Rows arrive in token order, so do this only for the lock's first token,
+                // while `former` is still empty.
                 if queue.claims.is_empty() && queue.former.is_empty() {
                     self.idle.insert(token, name.clone());
                 }

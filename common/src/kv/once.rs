@@ -9,15 +9,17 @@ use crate::kv::outcome::{Outcome, Remembered};
 use crate::kv::session::Known;
 use crate::ops::request::OnceId;
 
-/// How long an idempotency key is remembered: one day, by the log's clock.
+/// How long an idempotency key is remembered: one day, on the clock that leaders write into Raft
+/// log entries.
 pub const ONCE_MS: u64 = 24 * 3_600 * 1_000;
 
-/// The memory limit for all ids with their outcomes: enough for about a million. Beyond it, new ids
-/// are refused, because forgetting one early could apply its command twice.
+/// The memory limit for remembered idempotency keys and their commands' results: enough for about a
+/// million. When it is reached, new keys are refused. Evicting an old key instead could let a retry
+/// execute twice.
 const BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The largest outcome that a command with a `once` id may have, in bytes. Larger ones are refused,
-/// because they are kept for a day, and would soon use up the memory budget.
+/// The largest result, in bytes, of a command that has an idempotency key. A command with a larger
+/// result is refused: results are remembered for a day, so large ones would soon fill the memory.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024;
 
 /// The approximate memory overhead of one remembered idempotency key, excluding the key's text and
@@ -59,12 +61,14 @@ impl Once {
         self.bytes
     }
 
-    /// Whether the table cannot hold another id.
+    /// Whether the idempotency keys have reached their memory limit, so that new ones must be
+    /// refused.
     pub fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
-    /// Looks up whether `id` was used, and if so, whether for the command with this `hash`.
+    /// Looks up the idempotency key `id`. The result says whether it is unused, was used for this
+    /// same command (identified by `hash`), or was used for another command.
     pub fn look_up(&self, id: &OnceId, hash: u64) -> Known {
         match self.done.get(id) {
             None => Known::New,
@@ -90,7 +94,8 @@ impl Once {
         }
     }
 
-    /// Returns when the next id expires, by the log's clock.
+    /// Returns when the next idempotency key expires, on the clock that leaders write into Raft log
+    /// entries.
     pub fn forgets_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms)
     }

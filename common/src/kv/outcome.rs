@@ -27,8 +27,9 @@ use crate::ops::urls::UrlsSet;
 use crate::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-/// The size limit of an outcome, in bytes: half that of an answer. It decides whether a transaction
-/// is applied or refused, so it must be the same on all nodes.
+/// The largest result that a command may produce, in bytes: half the size limit of a message to a
+/// client. A transaction that exceeds it can be refused, so all nodes must use the same value, or
+/// their states would diverge.
 pub const OUTCOME_BYTES_MAX: u64 = ANSWER_BYTES_MAX as u64 / 2;
 
 const _: () = assert!(ANSWER_BYTES_MAX / 2 > RAFT_VALUE_JSON_BYTES_MAX + 64 * 1024);
@@ -55,7 +56,8 @@ pub enum Outcome {
     ModeSet,
     /// The command was refused, without any effect.
     Refused(Refused),
-    /// A request has written in causal mode. `dot` is the unique id of its last write.
+    /// A write request in causal mode was executed. `dot` identifies the request's last write, as
+    /// (originating node, that node's write counter).
     Originated {
         dot: Dot,
         revision: u64,
@@ -68,7 +70,8 @@ pub enum Outcome {
         value: i64,
         revision: u64,
     },
-    /// A `txn` request was executed. Unlike `transact`, this kind of transaction can't be nested.
+    /// A simple transaction (`txn`) was executed. Nested transactions (`transact`) have their own
+    /// variant.
     Txn {
         /// Whether the transaction's conditions held.
         succeeded: bool,
@@ -94,7 +97,7 @@ pub enum Outcome {
         /// The revision at which the keys were removed, or the latest revision if there were none.
         revision: u64,
     },
-    /// A claim to a lock was added.
+    /// A lock request was granted or queued. `token` is its fencing token.
     Claimed {
         token: u64,
         /// Whether the client holds the lock now. If not, its claim is waiting.
@@ -106,13 +109,14 @@ pub enum Outcome {
     },
     /// An internal command that has no result was applied, such as a clock tick.
     Ticked,
-    /// A change of a prefix's consistency mode has begun. It completes once every member has
-    /// reported that it holds no keys with that prefix.
+    /// A request to change a prefix's consistency mode was accepted, but is still pending. It takes
+    /// effect once every member has confirmed that it stores no keys with that prefix.
     ModeAwaited {
         /// The index of the log entry that requested the mode change.
         change: u64,
     },
-    /// An invitation was created. The number is the index of its log entry.
+    /// An invitation to join the cluster was created: its id, and the index of the log entry that
+    /// created it.
     Invited(InvitationId, u64),
     Withdrawn(InvitationId),
     /// The access rules were changed.
@@ -137,11 +141,13 @@ pub enum Outcome {
     },
     /// A member's client URLs were set; `true` if that changed them.
     UrlsSet(bool),
-    /// The result of a command on cluster secrets: the ids of the secrets that are now accepted,
-    /// and whether the command changed that set.
+    /// The result of a request to list, add or remove the secrets with which nodes join the
+    /// cluster. The fields are the ids of the secrets that are valid now, and whether the request
+    /// changed them.
     Secrets(Vec<InvitationId>, bool),
-    /// An agent's enrolment was revoked. The first field says whether the agent existed. The second
-    /// is the agent's invitation, if that can still be used to enrol.
+    /// An agent (a non-member node that relays clients' requests) was revoked. The `bool` says
+    /// whether the agent existed. The id is that of the invitation it enrolled with, if that is
+    /// still usable.
     AgentRevoked(bool, Option<InvitationId>),
     /// The users or roles of etcd's clients were changed. The number is the new auth revision.
     #[doc(hidden)]
@@ -179,7 +185,9 @@ pub enum OpOutcome {
 }
 
 impl Outcome {
-    /// Converts the outcome into the client's reply; `None` if the caller must build the reply.
+    /// Converts the outcome into the client's reply. `duplicate` marks the reply as the answer to a
+    /// retry. Returns `None` for the variants that the caller must handle itself, such as refusals
+    /// and lock requests.
     pub(crate) fn into_reply(self, duplicate: bool) -> Option<Reply> {
         Some(match self {
             Self::Put { revision, previous, lease } => {
@@ -243,9 +251,9 @@ impl Outcome {
         })
     }
 
-    /// Yields one item for each page of keys in this outcome that was truncated to fit into the
-    /// answer. The item has the revision at which the client can read the remaining keys, and
-    /// whether the page was left empty.
+    /// Finds the lists of keys in this outcome that were truncated to fit into the reply. Yields
+    /// `(revision, is_empty)` for each: the client can read the missing keys at `revision`, and
+    /// `is_empty` says that not even one key fitted.
     pub(crate) fn cut_at(&self) -> impl Iterator<Item = (u64, bool)> {
         let steps = if let Self::Transacted { results, .. } = self { &results[..] } else { &[] };
         let own =
@@ -257,8 +265,8 @@ impl Outcome {
             .filter_map(|rows| Some((rows.revision?, rows.items.is_empty())))
     }
 
-    /// Whether this is a placeholder for a remembered outcome whose values were dropped to save
-    /// memory. A client that retries the command then learns only that it was executed.
+    /// Whether this outcome only says "already executed, but the result is gone". Results are
+    /// cached to answer retries, and are replaced by this placeholder when memory is short.
     pub fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))
     }
@@ -314,8 +322,8 @@ impl OpOutcome {
         }
     }
 
-    /// An upper bound on this outcome's size in a JSON answer, in bytes. The binary encoding is no
-    /// larger.
+    /// An upper bound on this operation's result size in the reply to the client, in bytes. It
+    /// holds for both JSON and the binary encoding.
     pub fn line_bytes(&self) -> u64 {
         const BASE: u64 = ITEM_LINE_BYTES as u64;
         let value = |bytes: &[u8]| bytes::line_bytes(bytes) as u64;
@@ -366,16 +374,16 @@ fn written(revision: u64, previous: Option<Value>) -> Written {
 /// Why a command was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refused {
-    /// The mode of a prefix can't change, because keys with that prefix exist.
+    /// The consistency mode of a prefix can't be changed while keys with that prefix exist.
     HasKeys,
-    /// The key is not in raft mode, but in the given one.
+    /// The command needs a key in raft mode, but the key is in this other consistency mode.
     OtherMode(Mode),
     /// The client has already used this request id for a different command.
     OtherCommand,
     /// The request id is too old to be remembered, so it is unknown whether the command has already
     /// been executed.
     Forgotten,
-    /// The mode table is full.
+    /// Too many prefixes already have their own consistency mode.
     TooManyModes,
     /// This version can't decode the command, or the command is invalid.
     Unreadable,
@@ -392,12 +400,12 @@ pub enum Refused {
     LeaseExists,
     /// The limit on leases, or on the claims to one lock, is reached.
     TooMany,
-    /// The value is not a number.
+    /// The key's value is not a number, so it can't be incremented or compared numerically.
     NotANumber,
     /// The sum does not fit into 64 bits.
     Overflow,
-    /// The answer would be too large to send. With an idempotency key (`once` id) the limit is
-    /// lower, because the answer is remembered for a day.
+    /// The command's result is too large to send to the client. The limit is lower for a command
+    /// with an idempotency key, whose result must be stored for a day.
     TooLarge,
     /// The lock is not free, and the client did not want to wait.
     Busy,
@@ -430,7 +438,8 @@ pub enum Refused {
     Compacted {
         floor: u64,
     },
-    /// The revision to read was skipped by a restore. Only the cluster before the restore had it.
+    /// The requested revision does not exist here: restoring a backup made the revision counter
+    /// jump over it.
     LostInRestore {
         /// The next revision that can be read.
         next: u64,

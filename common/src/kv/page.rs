@@ -13,15 +13,16 @@ use crate::value::Value;
 /// The most keys on a page, so that one list does not delay other clients for long.
 pub(crate) const PAGE_ITEMS_MAX: usize = 10_000;
 
-/// A page of results ends with the item that brings its keys and values to this many bytes. The
-/// page still fits into one answer, even if JSON escaping makes it six times as long.
+/// A soft limit on the raw bytes of keys and values in one page of results. The item that crosses
+/// the limit is the page's last. The page then fits into one reply, even if JSON escaping makes it
+/// six times as long.
 pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 
 /// The JSON overhead of one item beyond its key and value: field names and numbers.
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
-/// The size limit for one page of a `list` answer, in bytes of JSON. It covers keys, values and the
-/// fixed overhead of each item together, so a page with fewer items can hold larger ones.
+/// A soft limit on the JSON size of one page of a `list` reply, in bytes. It is the sum of two
+/// worst cases: fully escaped keys and values, and the field names of the maximum number of items.
 pub(crate) const LIST_BYTES_MAX: usize =
     ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 
@@ -68,7 +69,7 @@ pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     let mut rows = rows.filter(|row| range.visible.shows(row.key.as_str()));
     let limit = at_most(range.limit);
     if range.count_only {
-        // The limit applies to items, not to the count, as in etcd.
+        // As in etcd, a count covers the whole range, and ignores the request's `limit`.
         let count = rows.count() as u64;
         return List { items: Vec::new(), count, more: false, next: None, context: None };
     }

@@ -22,55 +22,62 @@ use std::time::Duration;
 
 use crate::time::micros;
 
-/// How long a restore or a recovery waits before it derives its new revision from the wall clock.
-/// The wait leaves a wide gap above the revisions of any previous restore. History needs that gap
-/// to recognise those revisions as lost.
+/// How long a restore or a recovery pauses before it derives its new revision from the wall clock.
+/// The pause puts the new revision far above any that an earlier restore derived. Nodes can then
+/// tell, from the size of the jump, that the revisions in between were skipped.
 pub const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The range in which a restore or a recovery trusts the wall clock, as Unix times in microseconds:
-/// the years 2026 to 2096. Revisions are derived from this time, and the upper bound keeps them
-/// below 2^52, as backups require.
+/// The wall-clock times that are accepted as correct when a restore derives its new revision from
+/// the clock. They are Unix times in microseconds, from 2026 to 2096. The upper bound keeps
+/// revisions below 2^52, which backups require.
 const PLAUSIBLE_US: Range<u64> = 1_767_225_600_000_000..4_000_000_000_000_000;
 
 /// The largest value of `--revision-above`, the flag that makes a restore or a recovery continue
 /// above a given revision.
 pub const REVISION_ABOVE_MAX: u64 = PLAUSIBLE_US.end;
 
-/// The 14-digit revisions. A restore or a recovery derives a revision in this range from the wall
-/// clock: the start of the range, plus one for every [`SHORT_STEP_US`] microseconds since 2026.
+/// The revisions with 14 digits, the most that Lua's JSON preserves. A restore or a recovery
+/// normally jumps into this range, at a point given by the wall clock: the range's start, plus one
+/// for every [`SHORT_STEP_US`] microseconds since 2026.
 const SHORT_REVISIONS: Range<u64> = 10_000_000_000_000..100_000_000_000_000;
 const SHORT_STEP_US: u64 = 10;
 
-/// A revision at or above this value is taken to stem from a restore or a recovery that used the
-/// Unix time in microseconds as its revision. All releases agree on this.
+/// A revision this high is taken to be a Unix time in microseconds, to which a restore or a
+/// recovery has jumped. All releases use this same threshold.
 const LONG_REVISION_MIN: u64 = 1_000_000_000_000_000;
 
 /// The fewest revisions that a restore or a recovery skips when it derives its new revision from
 /// the wall clock.
 const GAP_MIN: u64 = 1_000_000;
 
-/// A jump of at least this many revisions is always attributed to a restore or a recovery. If the
-/// wall clock is wrong, those skip a fixed number of revisions, which is at least twice this value.
+/// If this many consecutive revisions changed no key, they count as skipped by a restore or a
+/// recovery. A restore or a recovery that can't trust the wall clock skips at least twice as many,
+/// so its jump is always recognised.
 const FIXED_GAP_MIN: u64 = 1 << 30;
 
-/// The longest that a restore or a recovery waits for the wall clock to yield a high enough
-/// revision. If the wait would be longer, the clock is taken to be behind, and a fixed number of
-/// revisions is skipped instead.
+/// A restore or a recovery derives its new revision from the wall clock, and may have to wait until
+/// that revision is high enough. This is the longest such wait. If more is needed, the clock is
+/// assumed to be wrong, and a fixed number of revisions is skipped instead.
 const GAP_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Returns the revision at which a cluster continues after a restore or a recovery. `reached` is
-/// the highest known revision. The result is derived from the Unix time `unix_us` if that puts it
-/// far enough above `reached`, and is `reached + gap` otherwise.
+/// Returns the revision at which a cluster continues after a restore or a recovery. It must lie
+/// well above `reached`, the highest known revision, because the lost cluster may have gone
+/// further.
+///
+/// The result is derived from the wall clock, `unix_us`. If that time is implausible or gives too
+/// low a revision, the result is `reached + gap`.
 pub fn revision_after(reached: u64, gap: u64, unix_us: u64) -> u64 {
     let reading = clock_reading(reached, unix_us);
     reading.filter(|reading| *reading >= reached + GAP_MIN).unwrap_or(reached + gap)
 }
 
-/// Converts the Unix time `unix_us` to a revision for a restore or a recovery. If `reached`, the
-/// highest known revision, is below 10^14, the result is 10^13 plus the time since 2026 in units of
-/// 10 µs. Otherwise it is `unix_us` itself.
+/// Converts the Unix time `unix_us` to the revision that a restore or a recovery jumps to. The
+/// scale depends on `reached`, the highest known revision:
 ///
-/// Returns `None` if the time is implausible, or if the first formula would exceed 14 digits.
+/// - Below 10^14, the result has 14 digits: 10^13, plus the time since 2026 in units of 10 µs.
+/// - From 10^14 on, the result is `unix_us` itself.
+///
+/// Returns `None` if the time is implausible, or too late for the 14-digit scale when that applies.
 pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     let since_2026 = Some(unix_us).filter(|time| PLAUSIBLE_US.contains(time))? - PLAUSIBLE_US.start;
     if reached >= SHORT_REVISIONS.end {
@@ -80,9 +87,9 @@ pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     SHORT_REVISIONS.contains(&reading).then_some(reading)
 }
 
-/// Returns how long a restore or a recovery must wait until the revision that it derives from the
-/// wall clock is far enough above `reached`, the highest known revision. A wait is needed if
-/// another restore or recovery ran a few seconds ago.
+/// Returns how long a restore or a recovery must sleep before it derives its new revision from the
+/// wall clock. That revision must be well above `reached`, the highest known one. This takes a wait
+/// if `reached` was itself derived from the clock a few seconds ago.
 pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
     let missing = clock_reading(reached, unix_us)
         .map_or(0, |reading| (reached + GAP_MIN).saturating_sub(reading));
@@ -91,20 +98,20 @@ pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
     if wait <= GAP_WAIT_MAX { wait } else { Duration::ZERO }
 }
 
-/// Returns the log index at which a cluster continues after a restore or a recovery. This is the
-/// Unix time `unix_us` if that is plausible and at least `least`. Otherwise it is `least` plus a
-/// pseudo-random offset taken from the time.
+/// Returns the Raft log index at which a cluster continues after a restore or a recovery. It is
+/// normally the Unix time in microseconds, `unix_us`. If that time is implausible or below `least`,
+/// the index is `least` plus a pseudo-random offset.
 ///
-/// Unlike a revision, the index may be ahead of the clock: the lease ids that are derived from it
-/// only have to be unique.
+/// An index that is ahead of the clock does no harm. Lease ids are derived from it, but they only
+/// have to be unique, not ascending.
 pub fn index_from(least: u64, unix_us: u64) -> u64 {
     let is_usable = unix_us >= least && PLAUSIBLE_US.contains(&unix_us);
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }
 }
 
-/// A `revision`, with the nearest revisions before and after it in which a key changed. Restoring a
-/// backup makes the revision counter jump, so a long distance between `previous` and `next`
-/// suggests that a restore has skipped `revision`.
+/// A stretch of revisions in which no key changed: `previous` and `next` are the nearest revisions
+/// around `revision` that did change a key. A very long stretch suggests that `revision` was
+/// skipped when a backup was restored, because a restore makes the revision counter jump.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnchangedRun {
     pub(super) previous: u64,
@@ -113,14 +120,15 @@ pub(super) struct UnchangedRun {
 }
 
 impl UnchangedRun {
-    /// Whether a restore or a recovery has skipped `revision`. This is inferred from a long range
-    /// of revisions in which no key changed. Lock requests also use revisions without changing
-    /// keys, so very many of them cause a false positive. A reader that is so far behind then
-    /// starts again needlessly.
+    /// Guesses whether a restore or a recovery jumped over `revision`. The evidence is a long
+    /// stretch of revisions in which no key changed.
     ///
-    /// The result affects the outcomes of transactions, so all members must agree on it. Gaps
-    /// between 14-digit revisions therefore count only from cluster version 5 on, when all members
-    /// recognise them.
+    /// Lock requests also consume revisions without changing keys, so very many of them cause a
+    /// false positive. A client that reads at such a revision then starts over needlessly.
+    ///
+    /// Transactions depend on the result, so all members must agree on it. A shorter jump to a
+    /// 14-digit revision therefore counts only from cluster version 5 on: older members don't
+    /// detect it.
     pub(super) fn is_gap(self, cluster_version: u32) -> bool {
         let distance = self.next.saturating_sub(self.revision);
         let is_after_pause = distance >= micros(RESTORE_PAUSE) / SHORT_STEP_US;

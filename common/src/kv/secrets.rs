@@ -5,9 +5,9 @@ use crate::invitation::{Invitation, Invitations};
 use crate::kv::outcome::Distrust;
 use crate::ops::forming::Secrets;
 
-/// Validates a request to add or remove a cluster secret. Secrets are stored in the table of
-/// invitations, so this returns the row to merge into that table, or `None` if the request changes
-/// nothing.
+/// Validates a request to add or remove a cluster secret, with which nodes can join. Each secret is
+/// stored as a row of the invitations table, `all`. Returns the row to store, or `None` if the
+/// request changes nothing.
 pub(crate) fn change(all: &Invitations, update: &Secrets) -> Result<Option<Invitation>, Distrust> {
     if let Some(id) = update.remove {
         let known = all.get(id).filter(|known| known.is_secret()).ok_or(Distrust::NoSecret)?;

@@ -51,9 +51,9 @@ use crate::ops::request::{OnceId, Request};
 use crate::ops::served::RaftLoggedRequest;
 use crate::term::Stamp;
 
-/// Limits the cleanup that one log entry does, so that applying it stays fast. A `Tick` removes at
-/// most this many expired client sessions. A `ForgetValues` drops the values of at most this many
-/// remembered outcomes.
+/// Limits the cleanup that one log entry does, so that applying it stays fast. One entry removes at
+/// most this many expired client sessions, or strips the values from at most this many results that
+/// are cached for retries.
 const FORGOTTEN_AT_ONCE: usize = 4_096;
 
 /// The approximate memory for a key beyond its name and value, in bytes.
@@ -134,9 +134,11 @@ impl State {
         }
     }
 
-    /// Sets the cluster version, which changes the effect of some entries from version 5 on. The
-    /// version is stored in the log and not in the state, so the node must call this for each new
-    /// state, and after each change of the Raft configuration.
+    /// Tells the state which cluster version is in force. From version 5 on, some log entries are
+    /// applied differently.
+    ///
+    /// The version is part of the Raft configuration, and is not saved with the state. So call this
+    /// for each newly created or loaded state, and after each configuration change.
     pub(crate) fn set_cluster_version(&mut self, version: u32) {
         self.history.set_cluster_version(version);
         if self.agents.cluster_version() != version {
@@ -144,13 +146,15 @@ impl State {
         }
     }
 
-    /// Applies the log entry at `index`: first expires whatever is due by the entry's time, then
-    /// executes the [`Proposal`] in `payload`, unless it was executed before.
+    /// Applies the Raft log entry at `index`. First, leases and idempotency keys expire according
+    /// to the entry's timestamp, `stamp`. Then the [`Proposal`] in `payload` is executed, unless it
+    /// is a retry of one that already was.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.apply_read(index, stamp, Proposal::read(payload))
     }
 
-    /// Like [`Self::apply`], for a payload that is already decoded.
+    /// Applies the Raft log entry at `index`, whose payload is already decoded (see
+    /// [`Self::apply`]). `proposal` is `None` if the payload was unreadable.
     pub(crate) fn apply_read(
         &mut self,
         index: u64,
@@ -181,8 +185,9 @@ impl State {
         }
     }
 
-    /// Looks up a proposal by its request id, and then by its `once` id, which is remembered for a
-    /// day and so outlives the client's session.
+    /// Checks whether `proposal` is a retry of a command that was already executed. It first looks
+    /// for the request id in the client's session. It then looks for the idempotency key, which is
+    /// kept for a day and so outlives the session.
     fn known(&self, proposal: &Proposal<'_>, tagged: Option<(Tag, u64)>) -> Known {
         let Proposal { origin, bytes, .. } = proposal;
         let by_tag = tagged.map_or(Known::New, |(tag, hash)| self.sessions.look_up(tag, hash));
@@ -209,8 +214,8 @@ impl State {
         let tagged = tagged(proposal);
         match self.known(proposal, tagged) {
             Known::Done(outcome) => {
-                // The write is a retry. If only its idempotency key revealed that, this client's
-                // session does not know the write yet, so record it there too.
+                // This is a retry. It may have been recognised by its idempotency key alone, under
+                // a new request id. In that case, record the outcome under that request id too.
                 if let Some((tag, hash)) = tagged
                     && self.sessions.admits(tag.client)
                     && self.sessions.look_up(tag, hash) == Known::New
@@ -263,12 +268,11 @@ impl State {
         }
     }
 
-    /// Executes a command with a `once` id, unless that id is already used. Returns the outcome,
+    /// Executes a command unless its idempotency key, `id`, is already used. Returns the outcome,
     /// and whether the command was a duplicate.
     ///
-    /// A command that is refused, or whose condition does not hold, leaves the id unused, so it can
-    /// be tried again. A transaction whose other branch has written something does use the id
-    /// (property X1).
+    /// A refused command leaves the key unused, so the client can try again. So does a transaction
+    /// whose condition fails, unless its else-branch writes something (property X1).
     fn run_once(
         &mut self,
         id: &OnceId,
@@ -427,8 +431,8 @@ impl State {
         [self.sessions.forgets_at(), self.once.forgets_at()].into_iter().flatten().min()
     }
 
-    /// The size of the data that clients can't remove, but that expires by itself: sessions, `once`
-    /// ids and the tokens of unclaimed locks.
+    /// The size in bytes of the bookkeeping that clients can't delete, but that goes away by
+    /// itself: client sessions, idempotency keys, and the fencing tokens of free locks.
     pub fn passing_bytes(&self) -> u64 {
         self.sessions.bytes() + self.once.bytes() + self.locks.idle_bytes()
     }
@@ -465,7 +469,8 @@ impl State {
         self.agents.check_invariants();
     }
 
-    /// Checks the invariants that need no pass over a table. Debug builds do so after each flush.
+    /// Checks the state's invariants that take constant time. Debug builds call this after each
+    /// batch of inputs.
     pub(crate) fn check_cheap_invariants(&self) {
         self.store.check_cheap_invariants();
         self.history.check_cheap_invariants();

@@ -46,11 +46,12 @@ use crate::time::{Time, Timers};
 /// The keys and options of a client's watch.
 #[derive(Debug, Clone)]
 pub struct Watch {
-    /// The request id that the client chose, which is repeated in each line of the watch.
+    /// The id that the client chose for its watch request. Every message of the watch repeats it.
     pub id: Option<Id>,
     pub selection: Selection,
-    /// The consistency modes of the watched keys. Each mode counts its own revisions; the watch
-    /// reports its position in those of the first mode.
+    /// The consistency modes that the watched keys are in; a prefix can span several. Each mode has
+    /// its own revision counter. The revision that the watch reports as its progress is that of
+    /// `modes[0]`.
     pub modes: Vec<Mode>,
     /// Whether events have the previous value.
     pub previous: bool,
@@ -62,34 +63,36 @@ pub struct Watch {
 struct OpenWatch {
     watch: Watch,
     filter: Arc<WatchFilter>,
-    /// In raft mode, the position in history of the next change to send; `None` if the watch is
-    /// live.
+    /// Where this watch continues in raft mode's history, if it is catching up or starts at a
+    /// future revision. `None` if it is up to date, and gets each change as it is applied.
     next: Option<HistoryPosition>,
     plan: Option<Box<WatchCatchUpPlan>>,
-    /// In causal and broadcast mode, how much was sent since the client last read its lines.
+    /// The output that this watch's client may not have read yet, counted for backpressure. Only
+    /// events in causal and broadcast mode are counted.
     unread: UnreadWatchOutput,
 }
 
 /// All watches of a node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// All open watches, by request. They are boxed to save memory: ascending ids leave the
-    /// B-tree's nodes half empty, and each empty slot would otherwise be as large as a watch.
+    /// All open watches, by the request that started them. Boxing saves memory: inserting ascending
+    /// ids leaves B-tree nodes half empty, and an empty slot then wastes only a pointer.
     all: BTreeMap<RequestId, Box<OpenWatch>>,
     names: BTreeMap<(u64, Id), RequestId>,
     live: BTreeMap<Mode, WatchGroups>,
     catching_up: BTreeSet<RequestId>,
-    /// For causal and broadcast mode, which have no history: the changed keys that slow watches
-    /// have yet to be sent.
+    /// The keys whose changes slow watches have missed, for causal and broadcast mode. These modes
+    /// have no history to replay, so a slow watch is later sent the current values of these keys.
     unsent: BTreeMap<Mode, UnsentWatchKeyQueue>,
-    /// The watches with so much unread output that the node must learn when their clients have read
-    /// it. The node then resets their count of unread output.
+    /// The watches that have sent a lot of output since their client was last known to have read it
+    /// all. The node asks to be notified when these clients have caught up, and then resets the
+    /// watches' backpressure counters.
     awaiting_read: BTreeSet<RequestId>,
     /// When each watch's next progress line is due.
     progress: Timers<RequestId>,
     /// The number of watches that were started with `watch_range`.
     ranges: usize,
-    /// The watches that begin in the future, with their first revision.
+    /// The watches whose start revision does not exist yet, as `(start revision, watch)`.
     future: BTreeSet<(u64, RequestId)>,
     /// The raft-mode revision up to which changes have been sent to all watches that are not
     /// lagging.
@@ -97,13 +100,14 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Starts a live watch, which gets the changes from now on.
+    /// Starts a watch that gets every change from now on, without replaying history.
     pub fn begin(&mut self, now: Time, request: RequestId, watch: Watch) {
         self.begin_filtered(now, request, watch, EventKinds::ALL, None);
     }
 
-    /// Starts a live watch that gets only the given `kinds` of events. For a `watch_range`, `span`
-    /// is its range, which must lie within the watch's selection.
+    /// Starts a watch that gets changes from now on, but only events of the given `kinds`. `span`
+    /// is the key range of a `watch_range` request, and `None` for a plain `watch`. It must lie
+    /// within the key or prefix in `watch.selection`.
     pub(crate) fn begin_filtered(
         &mut self,
         now: Time,
@@ -139,8 +143,8 @@ impl Watches {
         self.move_to(request, from);
     }
 
-    /// Moves the start of a watch in raft mode that has just begun to the revision `from`, which
-    /// may be in the past or the future.
+    /// Makes a newly started raft-mode watch begin at the revision `from`, instead of the next one.
+    /// For a past revision it replays history. For a future revision it stays silent until then.
     pub(crate) fn move_to(&mut self, request: RequestId, from: u64) {
         if from == self.position + 1 {
             return;
@@ -182,8 +186,9 @@ impl Watches {
         }
     }
 
-    /// Ends a watch, and returns its last line, which tells the client where to resume. A live
-    /// watch must have been sent everything up to `revision`.
+    /// Ends a watch, and returns its final message, which names the revision at which to resume.
+    /// For an up-to-date watch that is `revision + 1`, so the caller must already have sent it all
+    /// changes up to `revision`.
     pub fn end(
         &mut self,
         request: RequestId,
@@ -202,8 +207,9 @@ impl Watches {
         self.all.is_empty()
     }
 
-    /// Whether any `watch_range` request is open. Its client may end the watch and resume it soon
-    /// after, so the node should keep compacted history for a while.
+    /// Whether any `watch_range` request is open. Its client may pause by ending the watch and
+    /// resuming it shortly after. The node then delays freeing compacted history, so that the watch
+    /// can still resume.
     pub(crate) fn may_pause(&self) -> bool {
         self.ranges > 0
     }
@@ -237,13 +243,15 @@ impl Watches {
         next.map(|next| next.revision.saturating_sub(1)).fold(self.position, u64::min)
     }
 
-    /// Returns the revision in raft mode up to which all changes were sent to the live watches.
+    /// Returns the raft-mode revision up to which changes have been sent to all watches, except
+    /// those that are still catching up.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Sends changes in causal or broadcast mode to the watches of their keys. A watch that can't
-    /// take them all at once later gets the current values of the keys that it missed.
+    /// Sends `changes` in causal or broadcast mode to the watches of their keys. A watch that hits
+    /// its output limit misses the remaining changes. It is later sent the current values of those
+    /// keys instead.
     pub fn publish(
         &mut self,
         mode: Mode,
@@ -288,8 +296,9 @@ impl Watches {
         unsent.clear_if_unneeded();
     }
 
-    /// Sends the changes in raft mode up to `revision` to all live watches. A watch that would get
-    /// too many at once switches to catching up from history, so that it does not delay the others.
+    /// Sends the new raft-mode changes, up to `revision`, to all up-to-date watches. If that is too
+    /// much for one watch, it is marked as lagging, and replays the rest from history later. So it
+    /// does not delay the other watches.
     pub fn advance(
         &mut self,
         revision: u64,
@@ -349,8 +358,9 @@ impl Watches {
         Some(Answer::Watch(WatchLine::Progress { id, progress: revision }))
     }
 
-    /// Panics if a queue of unsent keys is inconsistent. Debug builds check this after each flush.
-    /// Only tests can check which lines the watches were sent.
+    /// Panics if the bookkeeping of the keys that slow watches have missed is inconsistent. Debug
+    /// builds call this after each batch of inputs. It can't verify what the watches were actually
+    /// sent.
     pub(crate) fn check_invariants(&self) {
         for unsent in self.unsent.values() {
             unsent.check_invariants();
@@ -358,8 +368,9 @@ impl Watches {
     }
 }
 
-/// Whether the changes after `revision` can't be sent to watches all at once, because some are
-/// compacted or there are too many. The watches must then catch up from history.
+/// Whether the changes after `revision` are too many to process in one go, or are partly compacted.
+/// In either case they can't be pushed to watches directly, and each watch must catch up from
+/// history on its own.
 pub(crate) fn is_jump(history: &History, revision: u64) -> bool {
     const CHANGES_MAX: usize = 32_768;
     revision + 1 < history.floor() || history.len_after(revision) > CHANGES_MAX

@@ -30,9 +30,9 @@ pub(super) struct OpenReadAccessTracker {
     open: BTreeMap<RequestId, AccessCheckedRead>,
     /// The access rules against which the open reads were last checked.
     checked_rules: Arc<Rules>,
-    /// The finished or abandoned reads, which are removed from `open` after the current batch of
-    /// answers is filtered. They can't be removed earlier, because that batch may still have
-    /// answers to them.
+    /// The reads that have finished or were abandoned, and await removal from `open`. Answers to
+    /// them may still be queued, and need their entry in `open` to be checked against the access
+    /// rules. So they are removed only after that check.
     ended: Vec<RequestId>,
 }
 
@@ -42,18 +42,18 @@ struct AccessCheckedRead {
     request: Request,
     /// The cached result of [`Self::check_access`]. It is reset when the access rules change.
     verdict: Option<Result<Option<Visible>, Failure>>,
-    /// For a watch: the modes in which the client has received only a part of a batch of events,
-    /// and waits for the final message (the one without `more`). That message must be sent even if
-    /// the access rules hide all its events.
+    /// For a watch: the consistency modes in which the last message had `more` set, so that the
+    /// client awaits the rest of a batch. The batch's final message must then be sent even if the
+    /// access rules hide all its events.
     unfinished: BTreeSet<Option<Mode>>,
 }
 
-/// Caches the result of filtering a batch of watch events by the access rules, while one round of
-/// answers is sent. Watches that share a batch thus share the filtered batch too; a copy for each
-/// watch could take unbounded memory.
+/// Caches batches of watch events after the access rules have filtered them. Many watches can share
+/// one batch, and a filtered copy for each could take unbounded memory. The cache lives for one
+/// pass over the outgoing answers.
 ///
-/// The cache's key is the batch's address. Each entry keeps its batch alive, so that the address is
-/// not reused.
+/// The key is `(address of the batch, visible prefixes)`. The value is
+/// `(original batch, filtered batch)`; holding the original keeps its address from being reused.
 #[derive(Default)]
 struct VisibleEventCache(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
 
@@ -95,8 +95,9 @@ impl Node {
             return Err(Failure::new(ErrorCode::Denied, "only members have client URLs"));
         }
         let known = self.check_joined().and_then(|()| self.mode_of(""));
-        // Refuse the request if this node does not know the access rules yet. A `wait` is exempt,
-        // because its answer is checked against the rules later.
+        // Refuse the request if this node has not yet learned the access rules (`known` is an
+        // error). Requests that need no permission are exempt. So is `wait`, whose answer is
+        // checked against the rules when it is sent.
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
             known?;
         }
@@ -106,9 +107,9 @@ impl Node {
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             self.check_lease_contents(limited, call.request.unwrapped())?;
-            // Request ids and idempotency keys (`once`) are stored to detect retried writes. A user
-            // who may not write must not fill those tables. So drop the request id, and refuse a
-            // request that has an idempotency key.
+            // The cluster stores request ids (`tag`) and idempotency keys (`once`) to detect
+            // retries. A user without any write permission must not be able to fill that storage.
+            // So ignore such a user's request id, and refuse an idempotency key.
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
@@ -119,9 +120,11 @@ impl Node {
         self.check_rules_are_current(&call.request, user)
     }
 
-    /// Checks that the access rules let a user show or renew their own lease, given the keys and
-    /// locks that are attached to it. Other users' leases pass this check; the state machine
-    /// refuses changes to them later.
+    /// Checks a request to show or renew the user's own lease. The user needs access to the keys or
+    /// locks that are attached to the lease.
+    ///
+    /// Leases of other users are not checked here. A change to one is refused later, when its log
+    /// entry is applied.
     fn check_lease_contents(&self, limited: Limited<'_>, request: &Request) -> Result<(), Failure> {
         let Limited { rules, user } = limited;
         let own = |id| {
@@ -135,9 +138,9 @@ impl Node {
         {
             return limited.knows(lease.keys.iter());
         }
-        // A lease must not keep keys or locks alive after its user has lost access to them. So
-        // refuse to renew a non-empty lease unless the user may still write one of its keys, or
-        // take one of its locks.
+        // A user who has lost access to keys or locks must not keep them alive through a lease. So
+        // a renewal needs permission for at least one attached key or lock. An empty lease can
+        // always be renewed.
         if let Request::LeaseKeepAlive(keep_alive) | Request::LeaseKeepAliveUnlogged(keep_alive) =
             request
             && let Some(lease) = own(keep_alive.lease)
@@ -180,8 +183,8 @@ impl Node {
         state.is_none_or(|state| state.authorize(request.etcd_user(), request.unwrapped()).is_ok())
     }
 
-    /// Returns whether this node knows the etcd user `user`, and would refuse a login with the
-    /// password hash `hash`.
+    /// Returns `true` if the etcd user `user` exists, and `hash` is not the hash of its password.
+    /// Returns `false` for a user that this node does not know.
     #[doc(hidden)]
     pub fn is_wrong_password(&self, user: &str, hash: &str) -> bool {
         self.raft_mode
@@ -199,16 +202,17 @@ impl Node {
         Ok(raft_mode.state().authorize(Some(&user), request)?)
     }
 
-    /// Refuses a write while this node can't apply committed log entries. The node's access rules
-    /// may then be outdated, and allow what has since been revoked.
+    /// Refuses a write while this node can't apply committed log entries. Its copy of the access
+    /// rules may then be outdated, and allow what has been revoked.
     ///
-    /// While there is no leader, writes in causal and broadcast mode are still allowed. Any node
-    /// may then have outdated rules, and those modes must stay writable.
+    /// Exception: without a leader, writes in causal and broadcast mode are allowed. Those modes
+    /// must stay writable without a quorum, even though no node can be sure of the rules then.
     fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // A full disk can stop this node from applying entries, and only its own clients can free
-        // space by deleting causal keys. So allow deletions by local users whom no rule limits.
+        // Allow deletes, because a full disk may be why this node can't apply entries. Only its own
+        // clients can then free space, by deleting causal keys. This applies only to local Unix
+        // users, and only if no access rule names a local user or group.
         let frees_space = matches!(request, Request::Delete(_))
             && !raft_mode.state().rules.has_local()
             && !user.is_role();
@@ -236,8 +240,8 @@ impl Node {
         }
     }
 
-    /// Removes from this commit's answers whatever their users may not see. If the access rules
-    /// have changed, also ends the watches that they now deny.
+    /// Removes from the outgoing answers in `effects` whatever their users may not see. If the
+    /// access rules have changed, also ends the watches that the new rules deny.
     pub(super) fn filter_answers(&mut self, effects: &mut Effects<Self>) {
         if self.open_reads.open.is_empty() {
             return;
@@ -328,8 +332,8 @@ impl AccessCheckedRead {
     ) -> bool {
         let verdict = self.check_access(rules);
         match answer {
-            // Always pass on the reply that confirms the start of a watch. If the access rules deny
-            // the watch by now, the message that ends the watch reports the denial.
+            // Never turn a "watch started" reply into a denial. If the access rules have changed to
+            // deny the watch, its final message reports that.
             Answer::Reply(_, Ok(Reply::Watch(begun))) => {
                 self.unfinished.extend(begun.state.iter().copied().map(Some));
             }

@@ -41,7 +41,8 @@ impl Node {
         Some(Fact { what: "agents".to_owned(), is, ok: false })
     }
 
-    /// Returns whether this node is ready, and hears from a leader.
+    /// Returns whether this node's state can be taken as up to date: it passes its readiness check,
+    /// and it is the leader or has recently heard from the leader.
     #[doc(hidden)]
     pub fn is_fresh(&self, now: Time) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now))
@@ -66,8 +67,9 @@ impl Node {
             })
     }
 
-    /// Records that the link to an agent went up or down. `index` is the log entry that enrolled
-    /// the agent. This handler of `Input::AgentLink` is public because released programs call it.
+    /// Records that the link to an agent (a non-member node that relays clients' requests) went up
+    /// or down. The agent is identified by `index`, the log index of its enrolment. Public only for
+    /// backward compatibility; new code passes `Input::AgentLink`.
     #[doc(hidden)]
     pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
         if let Some(raft_mode) = &mut self.raft_mode {
@@ -85,8 +87,9 @@ impl Node {
         }
     }
 
-    /// Proposes to enrol an agent, unless there is no leader. This handler of `Input::Enrol` is
-    /// public because released programs call it.
+    /// Proposes a Raft log entry that registers an agent (a non-member node that relays clients'
+    /// requests). Does nothing if there is no leader. Public only for backward compatibility; new
+    /// code passes `Input::Enrol`.
     #[doc(hidden)]
     pub fn on_enrol_request(
         &mut self,

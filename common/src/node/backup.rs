@@ -20,8 +20,9 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
-// A restore from a backup must skip more revisions than a recovery from a lost majority. The backup
-// may predate such a recovery, and the restored cluster must not reuse the recovery's revisions.
+// Both restoring a backup (`REVISION_GAP`) and recovering from a lost majority (`RECOVERY_GAP`)
+// skip revisions. The restore must skip more: if the backup was taken before a recovery, the
+// restored cluster would otherwise reuse revisions from after that recovery.
 const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
@@ -71,20 +72,23 @@ impl Node {
         }
     }
 
-    /// Returns the snapshot with which this node continues as the only member, after its cluster
-    /// has lost the majority. Returns `None` if the node has no log, or is not a member.
+    /// Returns a snapshot from which this node can restart as a one-member cluster, after the
+    /// majority is lost. Returns `None` if the node has no Raft log, or is not a member.
     ///
     /// The snapshot marks the other members as removed, so they stop when they connect to this
-    /// node. They may have reached later revisions than this node. So the snapshot skips ahead,
-    /// which avoids reusing those revisions. It also compacts the history, so that no watch can
-    /// resume from one of them.
+    /// node.
+    ///
+    /// Those members may have issued revisions that this node never saw. To avoid reusing them, the
+    /// snapshot's revision jumps ahead. The history is compacted too, so that no watch can resume
+    /// from such a revision.
     pub fn into_survivor(self) -> Option<Snapshot> {
         self.into_survivor_snapshot(0)
     }
 
-    /// Builds the snapshot with which this node continues as the only member of its cluster (see
-    /// [`Self::into_survivor`]). The new revision and log index are derived from `unix_us`, the
-    /// Unix time in microseconds, if that time is plausible and yields high enough numbers.
+    /// Builds a snapshot from which this node can restart as a one-member cluster, after the
+    /// majority is lost (see [`Self::into_survivor`]). The revision and the log index jump ahead,
+    /// to values derived from the Unix time `unix_us`. If that time is unusable, such as 0, they
+    /// jump by a fixed gap instead.
     pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);
@@ -119,8 +123,9 @@ impl Node {
         Some(LastBackup { age_ms: last.age_ms.saturating_add(millis(now.since(heard))), ..last })
     }
 
-    /// Adopts a peer's report of the last backup if it is newer than the known one. A node with a
-    /// log ignores such reports.
+    /// Handles a peer's report of when the last backup was stored, and keeps it if it is newer than
+    /// the known one. A node with a Raft log ignores the report, because it learns of backups from
+    /// the log.
     pub fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
         if self.raft_mode.is_none()
             && self.known_backup.is_none_or(|(_, known)| known.clock < last.clock)
@@ -136,9 +141,11 @@ impl Node {
         Reply::BackedUp(BackedUp { unix_ms: self.unix_ms(now) })
     }
 
-    /// Estimates the Unix time on the leader's clock, which dates the changes in history. The
-    /// leader's heartbeats arrive with a network delay, so this node's own clock is used if it is
-    /// only slightly ahead of them.
+    /// Estimates the leader's wall clock, as Unix time in milliseconds. Timestamps in the
+    /// replicated state come from that clock.
+    ///
+    /// The estimate comes from the leader's heartbeats, so it lags by the network delay. This
+    /// node's own clock is used instead if it is just slightly ahead, or if there is no heartbeat.
     fn leader_unix_ms(&self, now: Time) -> u64 {
         let own = self.unix_ms(now);
         let leader = self.raft().and_then(Raft::leader).zip(self.causal.as_ref());

@@ -21,19 +21,20 @@ impl Node {
         self.delegates_replies = true;
     }
 
-    /// Returns the long-running jobs that the caller must run outside its main loop. After a job
+    /// Returns the expensive jobs that the caller must run outside its main loop. After each job
     /// ends, the caller must call [`Self::submit`] again.
     ///
-    /// From this call on, the node turns any work into such a job if it costs more than examining
-    /// `cost_max` keys. If this method is never called, the node does all work inline.
+    /// `cost_max` sets the threshold for future work: anything that takes longer than examining
+    /// that many keys becomes a job. Until this method is first called, the node does all work
+    /// inline.
     #[doc(hidden)]
     pub fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.raft_mode.as_mut().map(|raft_mode| raft_mode.take_jobs(cost_max)).unwrap_or_default()
     }
 
-    /// Returns whether raft mode can build only a part of the reply to `request`. The node
-    /// completes a `list` whose keys may be in several modes. The code that drives the node may
-    /// complete the replies to invitations and backups.
+    /// Returns whether the reply to `request` needs data that Raft's state machine does not have.
+    /// There are two cases. A `list` may have to include keys of other consistency modes. And the
+    /// daemon may have to add an invitation's token, or a backup's data.
     pub(super) fn needs_contribution(&self, request: &Request) -> bool {
         if let Request::List(range) = request {
             return !request.takes_consensus() && self.may_span_modes(range);
@@ -56,8 +57,9 @@ impl Node {
             RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
-            // The `list` might have spanned several modes, but all keys with its prefix are in raft
-            // mode. So raft mode's page is the complete answer.
+            // This page of a `list` was handed over in case keys of other consistency modes must be
+            // merged in. It turns out that the whole prefix is in raft mode, so send the page as it
+            // is.
             RaftReplyPartContent::Page(range, page)
                 if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
             {
@@ -78,9 +80,9 @@ impl Node {
         }
     }
 
-    /// Builds the reply to an invitation or backup request from `facts`, in a cluster without a
-    /// Raft log. After [`Self::delegate_replies`], it instead queues the reply for the code that
-    /// drives this node, and returns `None`.
+    /// Answers an invitation or backup request in a cluster without a Raft log. By default, returns
+    /// a bare reply without a token or backup data. If [`Self::delegate_replies`] was called,
+    /// returns `None`, and queues `facts` so that the daemon can build the full reply.
     pub(super) fn reply_or_delegate(
         &mut self,
         request: RequestId,

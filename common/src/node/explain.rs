@@ -37,8 +37,8 @@ impl Node {
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
         let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
-            // The node has not joined a cluster, so ignore `mode`: the configured mode applies only
-            // if this node creates a new cluster.
+            // This node has not joined a cluster, so no request works, whatever `mode` says. The
+            // configured mode would apply only to a cluster that this node creates.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),
@@ -96,9 +96,9 @@ impl Node {
         findings.host.explanation(ok, verdict, facts, next)
     }
 
-    /// Returns "causal", "broadcast" or both, for the verdict of `explain`. A mode is named if some
-    /// prefix uses it, and it currently works on this node. Returns `None` if neither mode
-    /// qualifies.
+    /// Names the leaderless modes that still work on this node, so that `explain` can mention them
+    /// when raft mode is down. Only modes that some prefix uses are named. Returns `None` if there
+    /// is none.
     fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
         let causal = self.has_causal_keys() && self.check_causal().is_ok() && has_space;
@@ -251,8 +251,9 @@ fn explain_raft(
     Explain { ok, verdict, facts, next }
 }
 
-/// Returns why requests are delayed by a member that is behind, if they are. Reads wait for this
-/// node to catch up, and writes for a majority.
+/// Returns why reads or writes (`purpose`; `None` for both) are being delayed, or `None` if they
+/// are not. Reads are delayed while this node is catching up, and writes while no majority can
+/// commit them.
 fn delay_reason(raft_mode: &RaftMode, purpose: Option<Purpose>) -> Option<String> {
     raft_mode.participation().ok()?;
     let own = raft_mode

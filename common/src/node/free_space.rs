@@ -39,16 +39,16 @@ impl Node {
         let unsaved = raft + causal;
         let taken = raft + causal + bytes as u64;
         self.postponed_bytes = self.postponed_bytes.max(effects.allowance.lacked);
-        // Reserve space for the input, and for the leader's entries that this node last rejected
-        // for lack of space. The input may be those same entries, sent again, so take the larger
-        // size instead of the sum.
+        // If this node rejected entries from the leader for lack of disk space (`lacked_bytes`),
+        // reserve space for them as well as for the current input (`bytes`). That input may be
+        // those entries, resent, so take the maximum and not the sum.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
         let needed = unsaved + sent + self.postponed_bytes as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
         let free_space = match storage.reserve(needed, log_bytes_max)? {
             free_space @ (FreeSpace::Free | FreeSpace::Tight) => free_space,
-            // The disk is full, and only its emergency reserve is left. Deduct the inputs that were
-            // already accepted, but are not saved yet.
+            // The disk is full, and `left` bytes of the log's emergency reserve remain. Subtract
+            // the records that were accepted but are not written yet.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
         effects.allowance = BatchLogSpaceBudget::of(storage.reserved_bytes().saturating_sub(taken));
@@ -71,9 +71,9 @@ impl Node {
         self.check_free_space(now, storage, bytes, effects)
     }
 
-    /// Returns the maximum size of the log. The log must leave space for two sets of snapshots,
-    /// because the old set stays until the new one is complete. Without space for a snapshot, the
-    /// log could never be truncated.
+    /// Returns how large the write-ahead log may grow on this disk. Space must remain for the old
+    /// and the new snapshots together, because the old ones are deleted only once the new ones are
+    /// complete. Otherwise no snapshot could be written, and the log could never be truncated.
     fn log_bytes_max<D: Disk>(
         &mut self,
         now: Time,
@@ -89,9 +89,10 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // The input may be a causal write, which would enlarge the next snapshot. Peers send such
-        // writes without asking, so leave space for it. Raft needs no such margin, because a leader
-        // checks for space before it proposes.
+        // Estimate the size of the next snapshots. Add the current input's size if causal mode has
+        // keys: the input may be a peer's causal write, which arrives without any check for space.
+        // Raft writes need no such margin, because the leader checks for space before it proposes
+        // them.
         let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))

@@ -90,8 +90,9 @@ impl Node {
         Reply::Invitations(OpenInvitations::of(self.invitations(), self.stamp(now), false))
     }
 
-    /// Checks the invitation of a joining node. Returns `false` if the node has yet to prove that
-    /// it holds the invitation, and so must ask again.
+    /// Checks the invitation of a node that wants to join. Returns `Ok(true)` if the invitation is
+    /// valid for that node, and an error if it is unknown or invalid. `Ok(false)` means that the
+    /// node must ask again, with proof that it holds the invitation.
     pub(super) fn is_invited(
         &self,
         now: Time,

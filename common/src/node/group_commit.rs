@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// Group commit pauses to collect more writes only after a disk sync that took at least this long.
-/// A shorter pause would give clients no time to write again, and the event loop's timer could not
-/// measure it.
+/// Group commit delays the next disk sync only if the last one took at least this long. The delay
+/// is at most half of that time. On a faster disk it would be too short for clients to send more
+/// writes, and for the event loop's timer to measure.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(4);
 
 /// The longest that group commit delays a disk sync to collect more writes. The delay is also
 /// limited to half the duration of the last sync.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// If delaying a disk sync has collected too few log entries, this many syncs then run without a
-/// delay. That limits useless delays to 3 % of the time.
+/// Group commit backs off when delaying a disk sync failed to collect enough writes: this many
+/// syncs then start without a delay. So useless delays take at most 3 % of the time.
 const SYNCS_WITHOUT_PAUSE: u32 = 16;
 
 /// Decides when the next sync of Raft's log begins.
@@ -49,9 +49,9 @@ impl GroupCommitDelay {
         self.in_flight = self.in_flight.max(entries);
     }
 
-    /// Handles the end of a disk sync that lasted `took`. If the sync was slow and several entries
-    /// were in flight, delays the next sync so that it can cover more writes. There is no delay
-    /// while `skips` is above zero.
+    /// Called when a disk sync ends, with its duration `took`. If the disk is slow and there are
+    /// concurrent writes, delays the next sync so that it can cover more of them. After a useless
+    /// delay, the next `skips` syncs are not delayed.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
         let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {

@@ -46,9 +46,9 @@ impl Node {
         }
     }
 
-    /// If this node leads, expels a node that is a member according to gossip, but not according to
-    /// Raft's log. Members gossip only about nodes that the log has admitted, so that node's
-    /// membership must be forged.
+    /// On the leader, expels a node that gossip lists as a member, but that is not in the Raft
+    /// configuration. A real member is added through Raft before it appears in gossip, so such an
+    /// entry must be forged.
     pub(super) fn expel_unknown(&mut self, now: Time, effects: &mut Effects<Self>) {
         let Some(raft) = self.raft().filter(|raft| raft.leads()) else { return };
         let is_unknown = |id: &NodeId| raft.configuration().get(*id).is_none();

@@ -16,10 +16,11 @@ const BEHIND_RETRY_MS: u64 = 20;
 
 impl Node {
     /// Returns whether a `list` of `range` may have to merge keys from several consistency modes.
-    /// This allows for mode changes that the node applies before it answers.
+    /// It also returns `true` if the prefix is all in raft mode now, but that could change before
+    /// the request is answered.
     pub(super) fn may_span_modes(&self, range: &Range) -> bool {
-        // The client may demand a revision that this node has not applied yet. A mode change up to
-        // that revision may move some of the keys out of raft mode.
+        // If the request's `min_revision` is ahead of this node, the node applies more log entries
+        // before it answers. One of them may move part of the prefix out of raft mode.
         let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
         match self.mode_of_all(&range.prefix) {
             Ok(mode) => mode == Mode::Raft && range.min_revision > known,
@@ -59,9 +60,9 @@ impl Node {
     }
 }
 
-/// Merges two pages of a `list` that both begin at the start of `range`, and have no key in common.
-/// If either page is incomplete, the result ends before that page's `next` key, because keys from
-/// there on may be missing.
+/// Merges two pages of a `list` into one. Both must start at the beginning of `range`, and have no
+/// key in common. If a page was truncated, the result stops where that page does, since later keys
+/// could be missing.
 fn merge(range: &Range, one: List, other: List) -> List {
     if range.count_only {
         let count = one.count + other.count;

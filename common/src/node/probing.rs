@@ -19,9 +19,9 @@ use crate::raft_mode::RaftMode;
 use crate::time::Time;
 use crate::{broadcast, causal, raft, raft_mode};
 
-/// If a disk sync takes at least this long, `explain` reports the disk as slow. Peers learn a
-/// node's sync time from its liveness probes. So the node probes all peers when its sync time
-/// crosses this threshold.
+/// A disk whose syncs take at least this long is reported as slow by `explain`. Liveness probes
+/// carry a node's sync time. When that time crosses this threshold, the node probes all peers so
+/// that they learn of it at once.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// The minimum time between two reports that the disk has become slow or fast, in election
 /// timeouts.
@@ -30,17 +30,17 @@ const SLOW_REPORT_TIMEOUTS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct PeerProbeDriver {
     prober: Prober,
-    /// A summary of broadcast and causal mode's state when it was last checked. If the state
-    /// changes, an extra round of probes is scheduled to notify the peers.
+    /// A summary of this node's broadcast and causal state, as last seen. When the summary changes,
+    /// the next liveness probes are sent early, so that peers learn of the change soon.
     state: Option<LastHeartbeatModeState>,
     /// Whether this node last told its peers that its disk is slow, and the earliest time at which
     /// it may report a change.
     slow: (bool, Time),
 }
 
-/// A summary of the state of broadcast and causal mode, used only to detect changes that peers
-/// should soon learn of from a heartbeat. `is_waiting` says whether a client's request is waiting
-/// in causal mode.
+/// A summary of this node's broadcast and causal state. It is only compared with the previous
+/// summary: any difference makes the node notify its peers early. `is_waiting` says whether a
+/// client's request is blocked in causal mode.
 #[derive(Debug, PartialEq, Eq)]
 struct LastHeartbeatModeState {
     broadcast: (u64, u64),
@@ -116,17 +116,17 @@ impl Node {
     }
 
     pub(super) fn probe_if_due(&mut self, now: Time, effects: &mut Effects<Self>) {
-        // If a round of probes is due, move the prober out of `self`, because the calls below
-        // borrow the whole node. None of them closes a link, so the prober misses no link event
-        // meanwhile.
+        // Return unless liveness probes are due. The prober is taken out of `self` until the end of
+        // this function, because the calls below borrow the whole node. It misses no event
+        // meanwhile, since none of those calls closes a link.
         let Some(mut probing) = self.probing.take_if(|probing| probing.deadline() <= now) else {
             return;
         };
         self.with_membership(effects, |membership| membership.on_round(now));
         let prober = &mut probing.prober;
-        // Probe the leader if it has not answered a forwarded request. This node may get the log
-        // through another member, as an observer can, and would then not notice a dead link to the
-        // leader.
+        // Probe the leader if it has not answered a request that this node forwarded, because the
+        // link may be dead. Missing log entries would not reveal that if this node gets them
+        // through another member, as an observer can.
         if let Some(leader) = self.raft_mode.as_ref().and_then(RaftMode::awaited_leader) {
             prober.check_if_silent(now, leader);
         }
@@ -159,11 +159,11 @@ impl Node {
         }
     }
 
-    /// Sends the pending liveness probes without waiting for the disk. Some probes are accompanied
-    /// by the heartbeats of broadcast and causal mode, which do wait for the disk.
+    /// Sends the pending liveness probes at once, even during a disk sync. Some peers also get the
+    /// heartbeats of broadcast and causal mode; these are sent only after the sync.
     ///
-    /// Also switches failure detection from heartbeats to probes, once the cluster is large enough
-    /// and its version supports probes.
+    /// This is also where a node switches from all-to-all heartbeats to probes, once the cluster is
+    /// large enough and its version supports them.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
         let has_heartbeats = self.membership.deadline().is_some();
         if has_heartbeats
@@ -175,8 +175,8 @@ impl Node {
         let Some(PeerProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
-            // Probe only peers whose version understands probes. An older peer may have connected
-            // again if the cluster's upgrade was begun, but its finalization was never committed.
+            // Don't probe a peer whose release is too old to understand probes. Such a peer can
+            // still be connected if a cluster upgrade was started, but never committed.
             if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
                 let probe = Probe { state: self.broadcast.state_of(to), ..probe };
                 effects.send_early(Recipients::One(to), Message::Probe(probe));

@@ -5,29 +5,34 @@ use imbl::OrdMap;
 
 use crate::key::Key;
 
-/// History's index by key includes one in this many versions of each key. Indexing every version
-/// would cost each write two more tree searches.
+/// The index that finds a key's past changes lists only about every eighth version of the key. A
+/// lookup reaches the other versions through each change's link to the previous one. Indexing every
+/// version would cost each write two more tree searches.
 const VERSIONS_APART: u64 = 8;
 
-/// To find a key's change within one revision, history scans this many changes before it switches
-/// to a binary search. The scan covers any transaction within etcd's limit of 128 operations.
+/// How many of a revision's changes are searched linearly when looking for one key's change. The
+/// rest of a larger revision is binary-searched. The number matches etcd's limit of 128 operations
+/// in a transaction.
 pub(super) const SEARCHED_MAX: u8 = 128;
 
-/// A sparse index for finding a key's changes in history. It maps a key and a revision to the
-/// number of the key-sorted sequence that holds the change ([`HistoryChangeLocation::run`]).
+/// A sparse index of the change history, for finding the revisions at which a key changed.
+///
+/// The map's key is `(key, revision)`. A large revision may consist of several batches of changes,
+/// each sorted by key. The map's value says which batch holds the change
+/// ([`HistoryChangeLocation::run`]).
 #[derive(Debug, Clone, Default)]
 pub(super) struct HistoryKeyIndex(OrdMap<(Key, u64), u32>);
 
-/// Where a key's change lies among all changes of the same revision, and whether it is in history's
-/// index by key.
+/// The position of one change among the changes that share its revision. It is stored with each
+/// change in the history, so that a lookup by key need not scan a large revision.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HistoryChangeLocation {
-    /// The number of the *run* that holds this change. A run is a sequence of changes, within one
-    /// revision, that is sorted by key. A transaction produces at most one run for each of its
-    /// steps; any other revision has a single run.
+    /// Which key-sorted batch (*run*) of its revision holds this change, counting from 0. For
+    /// example, a revision that changes the keys `a, c, b, d` has run 0 (`a, c`) and run 1
+    /// (`b, d`). Only a transaction can have several runs, at most one for each of its steps.
     pub(super) run: u32,
-    /// An upper bound on how many changes of the same revision precede this change in history. It
-    /// saturates at 255.
+    /// How many changes of the same revision come before this one, capped at 255. It may be an
+    /// overestimate.
     rank: u8,
     is_indexed: bool,
 }
@@ -51,35 +56,38 @@ impl HistoryKeyIndex {
         (indexed_key == key).then_some(*revision)
     }
 
-    /// Returns the number of the run (a key-sorted sequence of changes within `revision`) that
-    /// holds the change of `key`, or 0 if that change is not indexed.
+    /// Returns which key-sorted batch (*run*) of the changes at `revision` holds the change of
+    /// `key`. A lookup then binary-searches that batch.
     ///
-    /// The result may be wrong for the first [`SEARCHED_MAX`] changes of a revision, which are
-    /// found by a linear search instead. Every later change is indexed unless its run is 0.
+    /// Returns 0 if the change is not indexed. That can be wrong only for the first
+    /// [`SEARCHED_MAX`] changes of a revision, which a lookup searches linearly anyway.
     pub(super) fn run_of(&self, key: &Key, revision: u64) -> u32 {
         self.0.get(&(key.clone(), revision)).copied().unwrap_or(0)
     }
 }
 
 impl HistoryChangeLocation {
-    /// Returns the location of the change that follows this one in the same revision. `begins_run`
-    /// says that the following change breaks the key order, and so starts a new sorted sequence.
+    /// Returns the location of the next change in the same revision. Pass `begins_run` as `true` if
+    /// that change's key sorts before this one's, so that it starts a new key-sorted batch (`run`).
     pub(super) fn next(self, begins_run: bool) -> Self {
         let run = self.run + u32::from(begins_run);
         Self { run, rank: self.rank.saturating_add(1), is_indexed: false }
     }
 
-    /// Whether a lookup by key needs the index to find this change. A lookup scans only the first
-    /// [`SEARCHED_MAX`] changes of a revision. Beyond those it uses a binary search, which must
-    /// know the key-sorted sequence (`run`) to search, and assumes run 0 if the index names none.
+    /// Whether this change must be indexed, because a lookup by key would miss it otherwise.
+    ///
+    /// A revision's changes form key-sorted batches, numbered by `run`. Without an index entry, a
+    /// lookup searches only the revision's first [`SEARCHED_MAX`] changes, and batch 0.
     pub(super) fn is_hard_to_find(self) -> bool {
         self.run > 0 && self.rank >= SEARCHED_MAX
     }
 }
 
-/// Whether history's sparse index should list a change that takes a key from version `before` to
-/// version `after` (`None` if the key is absent). This is true for a creation, for every eighth
-/// version, and if the version does not rise by exactly one. It is false for a deletion.
+/// Whether a change of a key is one of the samples that the history's sparse index lists. `before`
+/// and `after` are the key's version numbers, or `None` if the key does not exist.
+///
+/// The samples are creations, every eighth version, and any change that does not raise the version
+/// by exactly one. Deletions are never sampled.
 pub(super) fn is_sampled(before: Option<u64>, after: Option<u64>) -> bool {
     match (before, after) {
         (_, None) => false,

@@ -9,8 +9,8 @@ use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
-/// A change of a key, as stored in a snapshot. It omits the new value, which is the old value of
-/// the key's next change, or else the key's current value.
+/// One change from the history of keys, as stored in a snapshot. Only the old value is stored. On
+/// loading, the new value is recovered from the key's next change, or from the key's current value.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Kept {
     key: Key,
@@ -41,8 +41,8 @@ impl History {
         })
     }
 
-    /// Returns the changes from the compaction revision on, for comparing histories. As in a
-    /// snapshot, the changes at the compaction revision itself lack their old values.
+    /// Returns the changes as a snapshot would preserve them, for comparing two histories. Changes
+    /// before the compaction revision are left out, and those exactly at it lose their old values.
     fn saved(&self) -> impl Iterator<Item = Event> {
         self.since(self.floor).cloned().map(|mut event| {
             event.before.take_if(|_| event.revision == self.floor);
@@ -93,7 +93,8 @@ impl History {
     }
 }
 
-/// Computes the location of each change within its revision.
+/// Computes each change's position among the changes of the same revision. Lookups by key need
+/// these positions, and snapshots don't store them.
 fn locations_of(kept: &[Kept]) -> Vec<HistoryChangeLocation> {
     let mut locations = vec![HistoryChangeLocation::default(); kept.len()];
     for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {

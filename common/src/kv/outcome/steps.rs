@@ -31,7 +31,8 @@ pub enum StepOutcome {
     },
 }
 
-/// A [`Page`] of keys, in the form in which nodes remember it and forward it to each other.
+/// One [`Page`] of keys in a command's result. This is the internal form, which nodes cache for
+/// retries and send to each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
     pub items: Vec<(Key, Item)>,
@@ -84,7 +85,8 @@ pub(super) fn nest(outcomes: Vec<StepOutcome>) -> Vec<StepDone> {
 
 fn branch(rest: &mut std::vec::IntoIter<StepOutcome>, steps: usize, depth: usize) -> Vec<StepDone> {
     let mut results = Vec::new();
-    // Limit the recursion: only a faulty leader would send results nested deeper than `DEPTH_MAX`.
+    // Stop at `DEPTH_MAX`, so that malformed results from a faulty leader can't overflow the stack.
+    // Valid transactions are never nested deeper.
     while results.len() < steps
         && depth <= DEPTH_MAX
         && let Some(outcome) = rest.next()

@@ -24,8 +24,9 @@ impl State {
         Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
     }
 
-    /// Enrols an agent, or renews its enrolment. If it replaces a long-absent agent of the same
-    /// name, `replaced` is the log index at which that agent enrolled.
+    /// Registers an agent (a non-member node that relays clients' requests), or renews its
+    /// registration. `replaced` is set if it takes over the name of a long-absent agent, and is the
+    /// log index at which that old agent registered.
     pub(super) fn enrol_agent(
         &mut self,
         request: &AgentEnrolRequest,
@@ -55,11 +56,12 @@ impl State {
         outcome
     }
 
-    /// After a restore, extends the leases of the services that were registered through agents, and
-    /// returns how many it extended. Without this the leases would expire, because nobody can renew
-    /// them until their agent has enrolled with a new token.
+    /// After a backup is restored, extends the leases of services that were registered through
+    /// agents (non-member nodes that relay clients' requests). Returns how many leases it extended.
     ///
-    /// Leases that hold or wait for locks are not extended, because other clients need those locks.
+    /// Each agent must first enrol again with a new token. Until then its services can't renew
+    /// their leases, which would expire. Leases that hold or wait for locks are not extended,
+    /// because other clients need those locks.
     #[doc(hidden)]
     pub fn hold_services_of_agents(&mut self) -> usize {
         let hold_ms = millis(SERVICE_HOLD);
@@ -70,9 +72,9 @@ impl State {
         };
         let leases = self.leases.iter().filter(|(_, lease)| is_held(lease));
         let leases = leases.filter_map(|(id, lease)| Some((id, agent_of(lease.owner.as_ref()?)?)));
-        // Skip the leases of agents that the backup does not list, because those agents were
-        // revoked. A backup from an earlier release lists no agents at all; in that case, skip
-        // none.
+        // Keep only the leases of agents that the restored backup lists; the other agents had been
+        // revoked. Exception: backups from earlier releases list no agents, so an empty list keeps
+        // all leases.
         let names_none = self.agents.awaited_count() == 0;
         let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;
@@ -85,8 +87,9 @@ impl State {
         count
     }
 
-    /// Ends the grace period that the agent `name` got after a restore. The leases that were
-    /// extended for its services are cut back to one TTL, so the services must renew them again.
+    /// Cuts the leases of the agent `name`'s services back to their normal TTL. A restore had
+    /// extended these leases to give the agent time to enrol again. Call this once the agent has
+    /// enrolled, or was revoked.
     fn release_services(&mut self, name: &NodeName) {
         for id in Arc::make_mut(&mut self.agents).stop_awaiting(name) {
             if self

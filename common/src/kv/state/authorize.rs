@@ -94,8 +94,9 @@ impl UserPermissions<'_> {
             && access.lease.is_none_or(|lease| self.permits_lease(EtcdAccess::Write, lease))
     }
 
-    /// Checks a request that names or lists leases. Leases have no owner among etcd's users, so the
-    /// user needs the permission for the keys that are attached to them.
+    /// Whether this etcd user may make a request that names or lists leases. In etcd's model a
+    /// lease has no owner, so the user needs permission for all keys that are attached to the
+    /// lease.
     fn permits_named_leases(&self, request: &Request) -> bool {
         if let Request::LeaseList(list) = request {
             let mut page = self.state.leases.since(list.start).take(PAGE_ITEMS_MAX);
@@ -111,8 +112,8 @@ impl UserPermissions<'_> {
         }
     }
 
-    /// Whether the user has `access` to all of `keys`. As in etcd, an empty range needs the
-    /// permission for its start.
+    /// Whether the user has the permission `access` for all of `keys`. As in etcd, a range that is
+    /// empty (end not above start) still needs permission for its start key.
     fn permits_keys(&self, access: EtcdAccess, keys: Keys<'_>) -> bool {
         let bounds = match keys {
             Keys::One(key) => Err(key),
@@ -137,11 +138,13 @@ impl UserPermissions<'_> {
         }
     }
 
-    /// Whether the user has `access` to all keys of `lease`. It checks only one key in each
-    /// permitted range, however many keys the lease has.
+    /// Whether the user has the permission `access` for every key that is attached to `lease`. Once
+    /// a key is found inside a permitted range, the rest of that range is skipped, so large leases
+    /// are cheap to check.
     fn permits_lease(&self, access: EtcdAccess, lease: LeaseId) -> bool {
         let Some(lease) = self.state.leases.get(lease) else { return true };
-        // etcd's roles don't cover distdb's locks, so only root may change a lease that has claims.
+        // Changing a lease affects the locks that it holds or waits for. etcd's roles can't grant
+        // access to those locks, so refuse: only root may change such a lease.
         if access != EtcdAccess::Read && !lease.locks.is_empty() {
             return false;
         }

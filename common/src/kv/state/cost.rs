@@ -32,8 +32,9 @@ const SORT_COST: u64 = 8;
 const BYTES_PER_LOOK: u64 = 256;
 
 impl State {
-    /// Estimates the cost of applying a log entry, including the leases that expire before it. The
-    /// count may stop once it exceeds `enough`.
+    /// Estimates the time to apply a log entry, in units of the time to examine one key. This
+    /// includes removing the leases that have expired by the entry's timestamp. Once the estimate
+    /// exceeds `enough`, it may be left incomplete.
     pub(crate) fn cost_of_entry(
         &self,
         stamp: Stamp,
@@ -76,8 +77,8 @@ impl State {
         let Ok(mut bounds) = bounds_of(&scan.span) else {
             return scan.revision.map_or(0, |_| PAST_READ_COST);
         };
-        // Include keys that are not text in the cost of a count. The count visits them too, in
-        // order to report how many it has left out.
+        // A `count_only` scan also visits the binary (non-UTF-8) keys, to report how many it
+        // omitted. So include those keys in its cost.
         bounds.is_text_only &= !scan.count_only;
         let KeyMapSubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {

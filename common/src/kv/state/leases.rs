@@ -68,16 +68,19 @@ impl State {
         self.leases.get(lease).map(|_| lease).ok_or(Refused::NoLease)
     }
 
-    /// Returns the lease if the user of `origin` may renew it without a log entry. This requires an
-    /// *unlogged* lease, and that a user who is limited by access rules owns it.
+    /// Returns the lease if the sender of a keep-alive (`origin`) may renew it without a Raft log
+    /// entry. The lease must be of the kind whose renewals bypass the log. If access rules restrict
+    /// the sender, the sender must also own the lease.
     pub(crate) fn renewable(&self, origin: &Origin, lease: LeaseId) -> Option<&Lease> {
         let may_renew = !origin.is_limited || self.owns(origin.actor.as_ref(), Some(lease));
         self.leases.unlogged(lease).filter(|_| may_renew)
     }
 
-    /// Renews a lease. With `becomes_unlogged`, its later renewals need no log entries. Otherwise
-    /// it becomes an ordinary lease, whose renewals are logged. A member of an earlier version also
-    /// makes an unlogged lease ordinary when it renews one that it has restored from a backup.
+    /// Renews a lease through a Raft log entry. `becomes_unlogged` decides whether its later
+    /// renewals bypass the log (`true`) or are logged (`false`), whichever kind it was before.
+    ///
+    /// Earlier releases behave like `false` when they renew a lease that they restored from a
+    /// backup.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,
@@ -105,9 +108,11 @@ impl State {
         Ok(Outcome::Revoked { deleted, revision: self.revision })
     }
 
-    /// Ends all leases that have expired by the clock in Raft's log entries. Leases expire only
-    /// while a log entry is applied (property T2). All expired leases end before any lock is passed
-    /// on, so no lock is granted to an expired lease (T5).
+    /// Ends all expired leases, deletes their keys, and releases their locks.
+    ///
+    /// This runs only while a log entry is applied, and uses the clock in those entries, so all
+    /// nodes expire the same leases (property T2). Locks are passed on last, so none goes to a
+    /// lease that has also expired (T5).
     pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<GrantEvent>) {
         let mut all = Vec::new();
         while let Some(id) = self.leases.first_due(self.log_ms) {
@@ -125,9 +130,11 @@ impl State {
         Outcome::Ticked
     }
 
-    /// Expires `leases`, which are renewed without log entries, and which the leader has found to
-    /// be overdue. Each comes with the index of its last logged grant or renewal. A lease is
-    /// skipped if that index has changed, because a later entry has then renewed or replaced it.
+    /// Applies the leader's decision to expire `leases`, whose renewals bypass the Raft log.
+    ///
+    /// Each id comes with the index of the last log entry that had granted or renewed the lease
+    /// when the leader decided. If a later entry has renewed or replaced the lease, the index no
+    /// longer matches, and the lease survives.
     pub(super) fn expire_unlogged(
         &mut self,
         leases: &[(LeaseId, u64)],

@@ -37,8 +37,9 @@ impl State {
         Ok(Outcome::Claimed { token, is_granted })
     }
 
-    /// Releases the claim with a given token or lease. Since the request names its claim, a delayed
-    /// one never releases that of another client (property T9).
+    /// Releases the lock `name`, or cancels a waiting request for it. `by` identifies the holder or
+    /// waiter by its token or lease. So a delayed unlock can't release the lock after it has passed
+    /// to another client (property T9).
     pub(super) fn unlock(
         &mut self,
         name: &Key,

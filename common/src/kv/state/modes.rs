@@ -37,13 +37,14 @@ impl State {
         Ok(Outcome::ModeAwaited { change: step.index })
     }
 
-    /// Checks whether the consistency mode of `prefix` may be set to `rule`. That is allowed only
-    /// if no existing key changes its mode. This method checks only the keys in raft mode; each
-    /// member checks its own keys in the other modes.
+    /// Checks whether `prefix` may be given the consistency mode in `rule`. Existing keys must
+    /// never change their mode. This method sees only the replicated (raft-mode) keys; each member
+    /// checks its causal and broadcast keys separately.
     ///
     /// # Errors
     ///
-    /// Fails if the mode table would be too large, or if a key in raft mode would change its mode.
+    /// Fails if too many prefixes would have their own mode, or if an existing key would leave raft
+    /// mode.
     pub fn check_mode(&self, prefix: &str, rule: Rule) -> Result<(), Refused> {
         let mut after = self.modes.clone();
         after.set(prefix.to_owned(), rule);
@@ -54,8 +55,9 @@ impl State {
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
-    /// Whether setting a consistency mode for `prefix` would apply to any existing key in raft
-    /// mode. Keys under a longer prefix that has its own row in the mode table don't count.
+    /// Whether any existing raft-mode key would be affected by setting the consistency mode of
+    /// `prefix`. The longest configured prefix decides a key's mode: if `a/b/` has its own setting,
+    /// its keys don't count for `a/`.
     fn has_keys_of_row(&self, prefix: &str) -> bool {
         let count = |prefix: &str| self.count(&Span::bytes(prefix.as_bytes(), None, None), None);
         let is_longer = |row: &&String| row.starts_with(prefix) && *row != prefix;

@@ -42,8 +42,8 @@ pub enum Part {
     Once(OnceId, once::Done),
     /// A client's session, or one of its writes.
     Session(session::Row),
-    /// The last change of a prefix's consistency mode for which every member had to confirm that it
-    /// has no keys with the prefix.
+    /// The most recent request to change a prefix's consistency mode, among those that need every
+    /// member to confirm that the prefix is empty.
     ModeChange(ModeChange),
     Invitation(Invitation),
     Access(AccessRule),
@@ -168,8 +168,9 @@ impl Assembly {
         };
     }
 
-    /// Adds a key. Returns `false` if its lease is missing, or if it is not above the previous key:
-    /// a duplicate would count twice in the store's size and hash.
+    /// Adds a key from a snapshot. Returns `false` if its lease does not exist, or if the keys are
+    /// not strictly ascending. The order check catches duplicates, which would corrupt the store's
+    /// size and hash.
     fn add_key(&mut self, key: Key, item: Item) -> bool {
         if self.last.as_ref().is_some_and(|last| *last >= key) {
             return false;
@@ -180,9 +181,11 @@ impl Assembly {
         lease.is_none_or(|lease| self.state.leases.attach(lease, key))
     }
 
-    /// Builds a state from `store`, `history`, and the table rows (leases, locks and so on) that
-    /// were passed to [`Self::add`]. No keys or history may have been passed there. Returns `None`
-    /// if the parts are inconsistent, as when a key's lease is missing.
+    /// Builds a state from a ready-made `store` and `history`, plus the leases, locks and other
+    /// table rows that were given to [`Self::add`]. That method must not have been given any keys
+    /// or history.
+    ///
+    /// Returns `None` if the parts are inconsistent, for example if a key's lease is missing.
     pub(crate) fn around(self, store: Store, history: History) -> Option<State> {
         let mut state = self.finish(&State::new(Mode::Raft).head())?;
         for (key, item) in store.iter() {

@@ -19,9 +19,9 @@ impl State {
         self.walk(span, revision, None, false)
     }
 
-    /// Iterates over the keys in `span` as they were at `revision`, or as they are now if that is
-    /// `None`. An ascending iteration starts at the key `from`, and a descending one at the last
-    /// key before `from`.
+    /// Iterates over the keys in the range `span`, as of `revision` (`None` for the current state).
+    /// `from` narrows the range: ascending, the keys start at `from` inclusive; descending, they
+    /// start just below it.
     pub(super) fn walk<'a>(
         &'a self,
         span: &'a Span,
@@ -68,7 +68,8 @@ impl State {
         (now - added + deleted.filter(|(key, _)| existed(key)).count()) as u64
     }
 
-    /// The keys of a span that may have changed after a revision, in order.
+    /// Returns, in order, the keys in the range `span` that may have been written or deleted after
+    /// `revision`. If `span` is a single key, that key is returned without checking.
     pub(crate) fn changed_after<'a>(
         &'a self,
         span: &'a Span,
@@ -84,9 +85,9 @@ impl State {
         Box::new(merge(existing, deleted.map(|(key, _)| key), false).map(|(key, _)| key))
     }
 
-    /// Whether a scan of `span` may leave out keys because they are not text. That is so if `span`
-    /// selects only text keys, and a binary key lies within its bounds, now or at any revision in
-    /// history.
+    /// Whether a text-only scan of `span` might skip binary (non-UTF-8) keys. That is so if the
+    /// range contains a binary key, either now or at a revision that is still in the history.
+    /// Always `false` if `span` includes binary keys.
     pub(super) fn may_omit(&self, span: &Span) -> bool {
         let Some(texts) = bounds_of(span).ok().filter(|bounds| bounds.is_text_only) else {
             return false;

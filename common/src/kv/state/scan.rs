@@ -13,20 +13,22 @@ use crate::ops::keys::at_most;
 use crate::ops::scan::{Page, Scan, Sort};
 use crate::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 
-/// The size budget for a scan's page as JSON. It is chosen so that the largest item fits.
+/// The most bytes of JSON in one page of a scan. It equals the size of the largest possible key and
+/// value, so any item fits on a page.
 const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
 
 /// All rows of a scan that is not sorted by key, cached so that its later pages need no sorting.
 #[derive(Debug)]
 pub(crate) struct CachedSortedScan {
-    /// The scan that the rows belong to, without the fields that differ between its pages.
+    /// The scan request whose result is cached here. Its per-page fields, such as `after` and
+    /// `limit`, are cleared, so that the requests for all pages match it.
     whole: Scan,
     rows: Vec<(Key, Item)>,
 }
 
 impl CachedSortedScan {
-    /// Whether `scan` requests a later page of a result that is not sorted by key, at a fixed
-    /// revision. Only such a scan can use the cache.
+    /// Whether `scan` can use a cache of sorted rows. It must be sorted by something other than the
+    /// key, read at a fixed revision, and ask for a page after the first.
     pub(crate) fn is_needed_by(scan: &Scan) -> bool {
         scan.sort != Sort::Key
             && scan.after.is_some()
@@ -50,8 +52,9 @@ fn without_paging(scan: &Scan) -> Scan {
     whole
 }
 
-/// How much more work a request may do, and how much more it may add to its answer. Exceeding a
-/// limit changes the request's outcome, so the limits must be the same on all nodes.
+/// The remaining limits of one request: keys examined, keys deleted, and reply size. Hitting a
+/// limit changes the request's result, so all nodes must use the same limits, or their states would
+/// diverge.
 #[derive(Debug)]
 pub(super) struct RequestWorkBudget {
     /// The bytes left for items in the JSON answer.
@@ -111,7 +114,8 @@ impl State {
         Ok(CachedSortedScan { whole, rows })
     }
 
-    /// Like [`Self::scan`], but takes the page from the cached rows of [`Self::sort`].
+    /// Reads one page of `scan` from rows that [`Self::sort`] has already sorted. The page is the
+    /// same as [`Self::scan`] would read.
     pub(crate) fn scan_sorted(
         &self,
         scan: &Scan,
@@ -138,8 +142,9 @@ impl State {
     pub(crate) fn check_kept(&self, revision: u64) -> Result<(), Refused> {
         let floor = self.history.floor();
         if revision < floor {
-            // Clients retry at the revision in the error, so name one that was not lost in a
-            // restore.
+            // The error names the oldest readable revision, and clients retry there. If a restore
+            // has skipped the compaction revision itself, name the first revision after that jump
+            // instead.
             let floor = self.history.end_of_gap(floor, self.revision).unwrap_or(floor);
             return Err(Refused::Compacted { floor });
         }
@@ -187,9 +192,9 @@ impl State {
             .filter(|(key, _)| scan.visible.shows(key.as_str()))
     }
 
-    /// Returns how many keys to deduct from a transaction's work budget for a scan that continues
-    /// from a previous page. The number need not match the real work. It decides whether the
-    /// transaction is refused, so all versions must compute it alike.
+    /// Returns how many examined keys to charge to a transaction's budget for a scan's second or
+    /// later page. The number is only an estimate, but it decides whether the transaction is
+    /// refused. So the formula must not change between releases, or replicas would diverge.
     fn looks_of_rest(&self, scan: &Scan) -> u64 {
         if scan.count_only {
             return 0;
@@ -246,7 +251,9 @@ fn fill_page<'a>(
     Rows { items, keys_only: scan.keys_only, count: None, more, cut, revision: None }
 }
 
-/// Whether `row` passes the scan's revision filters, and comes after the previous page.
+/// Whether `row` belongs in the rest of `scan`: it matches the scan's revision filters, and sorts
+/// after the previous page. `last` is that page's final row, which is needed only if the scan is
+/// not sorted by key.
 fn passes(scan: &Scan, last: Option<KeyRow<'_>>, row: KeyRow<'_>) -> bool {
     let (key, item) = row;
     let is_within = |revision, min, max| min <= revision && (max == 0 || revision <= max);

@@ -29,14 +29,15 @@ use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 use crate::ops::watching::EventKind;
 use crate::value::Value;
 
-/// A transaction may examine this many times as many keys as the store has. The limit exists
-/// because later writes wait for the transaction.
+/// Limits a transaction's work: it may examine at most this factor times the number of keys in the
+/// store. All later writes wait while a transaction runs.
 const LOOKS_PER_KEY: u64 = 4;
 
 /// A transaction may always examine this many keys, however small the store is.
 const LOOKS_MIN: u64 = 1_000_000;
 
-/// One element of a transaction's path, the flat list of steps that its conditions have chosen.
+/// One item in the flat list of steps that a transaction will execute. The list is built by
+/// evaluating the conditions first, and has only the branches that they select.
 #[derive(Debug, Clone, Copy)]
 enum TransactionPathItem<'a> {
     /// Starts the chosen branch of a nested transaction. The branch's steps follow in the path;
@@ -51,8 +52,7 @@ enum TransactionPathItem<'a> {
 /// The state of a transaction during its execution.
 pub(super) struct RunningTransaction<'a> {
     path: Vec<TransactionPathItem<'a>>,
-    /// The index of the executing step in `path`, the list of steps that the conditions have
-    /// chosen.
+    /// The index in `path` of the step that is being executed.
     at: usize,
     author: &'a Author,
     budget: RequestWorkBudget,
@@ -149,9 +149,11 @@ impl State {
         Ok((succeeded, self.execute_path(run, may_undo, |_, outcome| Ok(outcome))?))
     }
 
-    /// Evaluates the conditions of `transaction`, and stores the steps of the chosen branches in
-    /// `run.path`. Returns whether the top-level conditions hold. If `may_succeed` is false, they
-    /// are treated as failed without being evaluated.
+    /// Evaluates the conditions of `transaction`, and stores the steps of the selected branches in
+    /// `run.path`. Returns whether the top-level conditions hold.
+    ///
+    /// Pass `may_succeed` as `false` if a condition that the caller checks itself has failed. The
+    /// else-branch is then selected without evaluating the top-level conditions.
     pub(super) fn plan<'a>(
         &self,
         transaction: &'a Transaction,
@@ -195,8 +197,8 @@ impl State {
         Ok(!is_empty || condition_holds(None, comparison.relation, &comparison.target)?)
     }
 
-    /// Checks that a span of a single key is in raft mode. A range needs no check, because it
-    /// covers only keys in raft mode.
+    /// If `span` names a single key, checks that the key is in raft mode. A range of keys always
+    /// passes, because it matches only raft-mode keys.
     pub(super) fn check_span(&self, span: &Span) -> Result<(), Refused> {
         span.key().map_or(Ok(()), |key| self.check_raft(key.as_str()))
     }
@@ -221,9 +223,11 @@ impl State {
         Ok(())
     }
 
-    /// Atomically executes the steps that a transaction's conditions have chosen (`run.path`).
-    /// `finish` converts each step's outcome, and may fail the transaction. `may_undo` prepares a
-    /// rollback, and must be true if a step can fail after an earlier write.
+    /// Atomically executes a transaction's selected steps, `run.path`. `finish` converts each
+    /// step's outcome; if it returns an error, the transaction fails.
+    ///
+    /// If `may_undo` is `true`, the state is saved for a rollback. It must be `true` whenever a
+    /// failure can follow a write.
     pub(super) fn execute_path<T>(
         &mut self,
         mut run: RunningTransaction<'_>,
@@ -300,8 +304,9 @@ impl State {
         Ok(keys)
     }
 
-    /// Validates a put. Returns the current item if the put keeps its value or lease, and the lease
-    /// that the key will have.
+    /// Checks that a transaction's put can be executed. Returns
+    /// `(current item, lease after the put)`. The current item is returned only if the put needs
+    /// it, for `keep_value` or `keep_lease`.
     fn check_put(&self, put: &Assign) -> Result<(Option<Item>, Option<LeaseId>), Refused> {
         self.check_raft(put.key.as_str())?;
         let keeps = put.keep_value || put.keep_lease;
@@ -320,8 +325,9 @@ impl State {
         wants_previous.then(|| self.read_for_step(&Scan::new(span()), run)).transpose()
     }
 
-    /// Reads `scan` for a transaction's current step, before that step writes. If the result is
-    /// truncated to fit into the answer, it names a revision at which the client can read the rest.
+    /// Performs a read within a transaction, before the current step writes anything. If the rows
+    /// don't all fit into the reply, the result includes a revision at which the client can fetch
+    /// the rest.
     fn read_for_step(
         &self,
         scan: &Scan,
@@ -348,9 +354,9 @@ fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a
     })
 }
 
-/// Whether a transaction's step can fail during execution, although all puts were validated
-/// beforehand. For example, a put's lease may be gone by then: a lease for a single key's TTL ends
-/// when an earlier step replaces or deletes that key.
+/// Whether `step` can still fail once its transaction is executing. Only a plain put can't, because
+/// puts are validated beforehand. Other puts can: for example, an earlier step may delete a key
+/// with a TTL, and so end the lease that the put names.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()

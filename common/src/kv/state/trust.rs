@@ -101,9 +101,12 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // Adding the first access rule, or removing the last, needs a confirmation. For rules about
-        // agents' roles, the node that accepts the request checks this instead. Earlier releases
-        // know no roles, so checking it here would change the outcomes of their log entries.
+        // The first access rule locks out other local users, and removing the last makes them all
+        // administrators. So both need a confirmation.
+        //
+        // Rules for agents' roles need none: the node that accepts such a request marks it as
+        // confirmed. Exempting them here instead would change the outcomes of log entries from
+        // earlier releases, which know no roles.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
         match (is_first, is_last) {
@@ -117,8 +120,9 @@ impl State {
         Ok(Outcome::RulesSet)
     }
 
-    /// Whether `actor` owns every lease that `request` uses. This is checked when the entry is
-    /// applied, because the node that received the request may not have applied the lease yet.
+    /// Whether the user `actor` owns every lease that `request` uses. The check runs when the log
+    /// entry is applied, not when the request arrives: a lagging node might not know a newly
+    /// granted lease yet.
     pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
         let view = request.view();
         let lease = view.lease.and_then(|lease| match lease {

@@ -14,8 +14,8 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Step, Transaction};
 use crate::ops::txn::Txn;
 
-/// The most keys that a simple transaction may remove by prefix. It bounds the wasted work, since a
-/// refused transaction is rolled back, and may be retried often.
+/// The most keys that one `txn` request may delete by prefix. A transaction that exceeds this is
+/// rolled back. The limit bounds the work that is wasted, which each retry would repeat.
 const DELETED_MAX: usize = 10_000;
 
 /// The most keys that a list in a simple transaction returns.
@@ -40,8 +40,8 @@ impl State {
         let succeeded = self.plan(&general, true, &mut run)?;
         let mut steps = general.branch(succeeded).iter();
         let mut bytes_left = step.outcome_max;
-        // Pass `true` to always prepare a rollback: even the last step can fail after it has
-        // written, if its result is too large for the answer.
+        // `true` makes `execute_path` save the state for a rollback. That is always needed here,
+        // because any step can fail after writing, if its result makes the reply too large.
         let results = self.execute_path(run, true, |state, outcome| {
             let result = state
                 .to_simple_outcome(steps.next().expect("each outcome has its step"), outcome)?;

@@ -44,9 +44,9 @@ impl State {
         for PlainPut { key, lease, .. } in &many.puts {
             self.check_raft(key.as_str())?;
             let lease = lease.map(|id| self.leases.get(id).ok_or(Refused::NoLease)).transpose()?;
-            // Prepare a rollback if a put uses a lease that was created for a single key's TTL. An
-            // earlier put of this batch may replace that key, which ends the lease. The later put
-            // then fails, and the whole batch must be undone.
+            // A lease that was created by a put with a TTL ends when its key is overwritten. An
+            // earlier put in this batch may do just that, and make this put fail halfway through
+            // the batch. So prepare for a rollback.
             may_undo |= lease.is_some_and(|lease| lease.is_own);
         }
         let before = may_undo.then(|| Box::new(self.clone()));

@@ -17,7 +17,8 @@ const SEARCHED_MAX: usize = 4_096;
 pub(super) struct HistoryPosition {
     /// The revision of the change. All earlier revisions were sent.
     pub(super) revision: u64,
-    /// How many changes of `revision` were already sent or skipped.
+    /// How many of the changes at `revision` the watch has already sent or skipped. One revision
+    /// can change many keys.
     passed: usize,
 }
 
@@ -25,8 +26,8 @@ pub(super) struct HistoryPosition {
 /// selects all changes.
 #[derive(Debug, Default)]
 pub(super) struct WatchCatchUpPlan {
-    /// Where history has changes to the watched keys, in order. The list covers only revisions
-    /// before `end`; from `end` on, the watch examines every change.
+    /// The positions in history of all changes to the watched keys before the revision `end`, in
+    /// order. The lagging watch jumps from one to the next. From `end` on, it scans every change.
     stops: Vec<HistoryPosition>,
     end: u64,
 }
@@ -38,9 +39,11 @@ impl HistoryPosition {
 }
 
 impl WatchCatchUpPlan {
-    /// Plans how a lagging watch catches up: looks up the changes to the keys in `span`, from the
-    /// revision `from` on. If there are too many, returns the default plan, which examines every
-    /// change. Also returns the cost of the lookups, as an equivalent number of scanned changes.
+    /// Plans how a lagging watch catches up from the revision `from`. If few changes concern its
+    /// keys (`span`), the plan lists them, so the watch can skip all others. If many do, the plan
+    /// is to scan all of history from there.
+    ///
+    /// The second result is the work that planning took, in units of one scanned change.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);
         let keys = state.changed_after(span, from - 1);

@@ -20,7 +20,7 @@ pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 /// and catches up at the pace at which its client reads.
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The options that decide which lines a watch gets.
+/// The options of a watch that decide which events it gets, and what they contain.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchFilter {
     pub(super) previous: bool,
@@ -30,16 +30,18 @@ pub(super) struct WatchFilter {
     pub(super) span: Option<Span>,
 }
 
-/// The watches of one key or prefix, grouped and sorted by their options. It is a `Vec` because
-/// most have one entry, and a `BTreeMap` would allocate space for eleven.
+/// All watches of one key or prefix, as a sorted list of `(options, watches with these options)`.
+/// The list usually has one entry, so a `Vec` is smaller than a `BTreeMap`, which allocates eleven
+/// slots.
 type WatchGroup = Vec<(Arc<WatchFilter>, BTreeSet<RequestId>)>;
 
-/// The live watches of one mode, by their key or prefix.
+/// The up-to-date watches of one consistency mode, indexed by the key or prefix that they watch.
 #[derive(Debug, Default)]
 pub(super) struct WatchGroups {
     of_keys: BTreeMap<Key, WatchGroup>,
     of_prefixes: BTreeMap<String, WatchGroup>,
-    /// The number of watched prefixes of each length. A key is looked up only at these lengths.
+    /// Maps a prefix length to the number of watched prefixes with that length. To find the watches
+    /// of a changed key, only its prefixes of these lengths need to be looked up.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -47,22 +49,24 @@ pub(super) struct WatchGroups {
 /// prefix, `true` for a prefix, and the watches' options.
 type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 
-/// The position of a revision's first change in the sequence of changes that a [`WatchFanOut`]
-/// distributes to watches.
+/// Marks where a revision begins in the batch of changes that a [`WatchFanOut`] is sending to
+/// watches. A watch that falls behind resumes from such a mark.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FanOutRevisionStart {
     pub(super) revision: u64,
-    /// How many changes the [`WatchFanOut`] had received before the first change of `revision`.
+    /// The offset of this revision's first change in the batch that the [`WatchFanOut`] is sending
+    /// to watches.
     pub(super) passed: usize,
 }
 
-/// Distributes a sequence of changes to the up-to-date watches, one revision at a time. A watch
-/// that would get too many changes at once gets no more, and [`Self::end`] reports it as lagging.
+/// Sends a batch of changes to the up-to-date watches, one revision at a time. When a watch reaches
+/// its output limit, the rest of the batch is withheld from it. [`Self::end`] returns those
+/// watches, so that they can catch up later.
 pub(super) struct WatchFanOut<'a, T> {
     groups: &'a WatchGroups,
     send: T,
-    /// The revision whose changes are being collected, and how many changes preceded it. `taken` is
-    /// the number of all changes received so far.
+    /// `begun` is the revision whose changes are being buffered for the watches, with the offset of
+    /// its first change. `taken` counts the changes that were passed in so far.
     begun: FanOutRevisionStart,
     taken: usize,
     /// The groups of watches that get changes of the current revision.
@@ -73,19 +77,21 @@ pub(super) struct WatchFanOut<'a, T> {
 /// The output that one [`WatchFanOut`] produces for a group of watches that get identical events.
 struct WatchGroupBatch<'a> {
     requests: &'a BTreeSet<RequestId>,
-    /// The unsent events for this group of watches, all from the revision that is being collected.
+    /// The next message for this group of watches. It collects the events of one revision, and is
+    /// sent when that revision is complete.
     piece: Piece,
     /// How many events this group of watches was sent for earlier revisions; `bytes` is their size.
     events: usize,
     bytes: usize,
-    /// The first revision that this group of watches was not sent, because the group had reached
-    /// its limit on events or bytes. `None` while it is within the limits.
+    /// Set once this group of watches has hit its output limit: the first revision that was
+    /// withheld, from which the group must catch up later.
     waits_from: Option<FanOutRevisionStart>,
 }
 
 impl WatchFilter {
-    /// Whether a watch with this filter gets a change of this `kind` to `key`, which must be within
-    /// the watch's selection.
+    /// Whether a watch with this filter gets an event of `kind` for `key`. The caller must already
+    /// have matched `key` against the watched key or prefix. A watch without a range (`span`) never
+    /// gets binary keys.
     pub(super) fn wants(&self, kind: EventKind, key: &Key) -> bool {
         self.kinds.contains(kind)
             && self.span.as_ref().map_or(!key.is_binary(), |span| span.has(key))
@@ -182,8 +188,8 @@ fn remove_from_group(group: &mut WatchGroup, filter: &WatchFilter, request: Requ
 }
 
 impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
-    /// Creates a fan-out that calls `send` with a watch, the events of one line, and their
-    /// revision.
+    /// Creates a sender of changes to the watches in `groups`. It calls
+    /// `send(watch, events, revision)` once for each message.
     pub(super) fn new(groups: &'a WatchGroups, send: T) -> Self {
         Self {
             groups,
@@ -195,7 +201,8 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         }
     }
 
-    /// Adds a change to the lines of all watches of its key.
+    /// Buffers `change` for every watch of its key. If it starts a new revision, the previous
+    /// revision's events are sent first.
     pub(super) fn take(&mut self, change: &Change, metas: KeyMetaChange) {
         if change.revision != self.begun.revision {
             self.end_revision();

@@ -36,7 +36,8 @@ impl WatchCatchUpSlice {
 }
 
 impl Watches {
-    /// Moves the watches whose start revision is now reached from `future` to `catching_up`.
+    /// Activates the watches that were waiting for a start revision at or below `revision`. They
+    /// begin by catching up from history.
     pub(super) fn start_future_watches(&mut self, revision: u64) {
         while let Some((from, request)) = self.future.first().copied()
             && from <= revision
@@ -53,8 +54,9 @@ impl Watches {
         self.catching_up.insert(request);
     }
 
-    /// Returns the connections that have a watch which is catching up, or which waits for the
-    /// client to read its lines.
+    /// Returns the connections for which the node must learn when the client has read its pending
+    /// output. Each has a watch that is lagging, or that has sent a lot of output that may be
+    /// unread.
     pub fn catching_up(&self) -> BTreeSet<u64> {
         let lagging = self.unsent.values().flat_map(UnsentWatchKeyQueue::lagging_watches);
         let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lagging);
@@ -78,12 +80,12 @@ impl Watches {
         self.catch_up_from(connection, |_| (history, None), send)
     }
 
-    /// Sends the next changes to the lagging watches of `connection`, as [`Self::catch_up`] does,
-    /// but reads them from several histories.
+    /// Sends the next changes to the lagging watches of `connection`. Returns the watches that
+    /// can't continue, because their next revision is compacted.
     ///
-    /// `source` maps a revision to a history that contains it, and that may end before the latest
-    /// revision. If `source` also returns that history's state, changes can be looked up by key
-    /// instead of scanned.
+    /// Unlike [`Self::catch_up`], this can read from older copies of the history.
+    /// `source(revision)` returns a copy that contains `revision`, but may lack the newest changes.
+    /// It may also return the matching state, which allows lookups by key instead of a scan.
     pub(crate) fn catch_up_from<'a>(
         &mut self,
         connection: u64,

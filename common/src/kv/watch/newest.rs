@@ -53,11 +53,13 @@ pub trait Holder {
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a>;
 }
 
-/// The most messages that a watch can have unread by its client. Sending stops at `LIVE_EVENTS_MAX`
-/// unread messages, but the batch that reaches this limit may add as many again.
+/// The most messages of one watch that can be waiting for its client to read them. Sending pauses
+/// at `LIVE_EVENTS_MAX` messages, but only between batches, and one batch can have that many too.
+/// Hence the factor 2.
 pub const UNREAD_LINES_MAX: usize = 2 * LIVE_EVENTS_MAX;
 
-/// How much a watch was sent since its client last read its lines.
+/// The number and size of the messages that a watch was sent since its client was last known to
+/// have read everything. It is used for backpressure.
 #[derive(Debug, Default)]
 pub(super) struct UnreadWatchOutput {
     lines: usize,
@@ -70,7 +72,8 @@ impl UnreadWatchOutput {
         self.bytes += events.bytes();
     }
 
-    /// Whether so much is unread that the node should check whether the client is reading.
+    /// Whether this watch has sent enough that the node should find out if the client has read it.
+    /// This threshold is well below the one at which sending pauses.
     pub(super) fn needs_read_check(&self) -> bool {
         self.lines >= LIVE_EVENTS_MAX / 4 || self.bytes >= LIVE_BYTES_MAX
     }
@@ -85,11 +88,12 @@ impl UnreadWatchOutput {
 /// The keys that a lagging watch has yet to be sent.
 #[derive(Debug, Clone)]
 enum WatchBacklog {
-    /// The watch is still being sent the existing keys, and continues after the given key. It then
-    /// gets the changed keys, from the given position in the [`UnsentWatchKeyQueue`] on.
+    /// The watch is getting its initial listing of all existing keys. The fields are the last key
+    /// that was sent (`None` at the start), and the position in the [`UnsentWatchKeyQueue`] from
+    /// which it gets changed keys afterwards.
     State(Option<Key>, u64),
-    /// The watch has yet to be sent the changed keys from this position in the
-    /// [`UnsentWatchKeyQueue`] on.
+    /// The watch has missed changes. It still needs every key from this position on in the queue of
+    /// changed keys, [`UnsentWatchKeyQueue`].
     Noted(u64),
 }
 

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::storage::extent::{SnapshotCoverage, WalIndexCoverage};
 use crate::{causal, raft};
 
-/// The Raft record and the causal record in one frame of the write-ahead log. `R` and `C` are
-/// references when writing, and owned records after reading.
+/// The payload of one frame (entry) of the write-ahead log: at most one record each from Raft and
+/// from causal mode. `R` and `C` are references when writing, and owned records when reading.
 ///
-/// Once Raft has a term and vote, every frame contains them: a frame without a new Raft record
-/// repeats the last ones. So deleting older frames never loses the vote.
+/// If Raft has nothing new to save, `raft` repeats its current term and vote. So old frames can be
+/// deleted without losing the vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WalCommitRecords<R, C> {
     pub(super) raft: Option<R>,

@@ -25,9 +25,9 @@ const FORMAT: u8 = 3;
 const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
-/// The space for each of the two copies of the identity record in a new `node` file. It suffices
-/// for any cluster at version 1, and for 256 members if each member's name and address take 100
-/// bytes together.
+/// The space for one copy of the node's identity record, which includes the member list. A new
+/// `node` file holds two copies. This is enough for any cluster at cluster version 1, and for 256
+/// members with 100 bytes of name and address each.
 const COPY_BYTES: usize = 128 * 1024;
 
 /// The space for each of the two copies of the identity record in the `node` file, once the record

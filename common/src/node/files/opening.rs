@@ -219,7 +219,8 @@ impl<D: Disk> Storage<D> {
         let mut each = |payload: &[u8]| {
             let mut commit: WalFrameRecords = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
-            // Skip a Raft record that only repeats the previous term and vote.
+            // A log frame without Raft changes repeats the current term and vote, so that older
+            // frames can be deleted. Drop such a repetition, because there is nothing to replay.
             commit.raft.take_if(|record| vote.as_ref() == Some(record));
             if let Some(record) = &commit.raft {
                 vote = Some(record.without_tail());

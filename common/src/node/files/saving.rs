@@ -21,7 +21,8 @@ impl<D: Disk> Save<Record> for Storage<D> {
                 Record::Causal(record) => causal.push(record),
             }
         }
-        // A frame holds at most one record of each protocol, so a long commit needs several frames.
+        // One frame of the write-ahead log holds at most one Raft record and one causal record. So
+        // write the records in pairs, in as many frames as needed.
         for at in 0..raft.len().max(causal.len()) {
             self.append(raft.get(at).copied(), causal.get(at).copied())?;
         }
@@ -66,8 +67,8 @@ impl<D: Disk> Storage<D> {
     pub(super) fn create_log(&mut self, owner: Owner, identity: &Identity) -> io::Result<()> {
         self.write_record(identity, false)?;
         for file in self.disk.files()? {
-            // Remove leftover log segments, and the snapshots of other nodes. This node's own
-            // snapshots must stay: they were written by a restore from a backup.
+            // Remove leftover files: all log segments, and any snapshot whose header does not name
+            // this node. Keep this node's own snapshots, which a restore from a backup has written.
             let is_foreign = match Kind::ALL.iter().find(|kind| kind.mark_of(&file).is_some()) {
                 Some(kind) => kind.check_header(&mut self.disk.reader(&file)?, owner).is_err(),
                 None => false,
