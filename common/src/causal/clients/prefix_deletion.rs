@@ -108,7 +108,10 @@ impl Causal {
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
         self.deletions.all = all;
         for deletion in late {
-            let message = format!("ran out of disk space after deleting {} keys", deletion.deleted);
+            let message = format!(
+                "ran out of disk space, or of memory for a state transfer, after deleting {} keys",
+                deletion.deleted
+            );
             self.end_deletion(&deletion, Failure::new(ErrorCode::Timeout, message), effects);
             self.parked.wake(deletion.request.connection);
         }
