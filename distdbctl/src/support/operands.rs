@@ -70,9 +70,9 @@ fn read_value() -> Result<Vec<u8>, CliError> {
 /// most one value from stdin.
 static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
 
-/// Whether [`value`] read its value from a pipe or file on stdin, and found it empty. That usually
-/// means that the command which should have produced the value has failed: one before the pipe, one
-/// that wrote the file, or one in an unquoted `$(...)`.
+/// Whether [`value`] read an empty value from a pipe or file on stdin. That usually means that the
+/// value's producer has failed, such as `cmd` in `cmd | distdbctl put KEY`. An unquoted `$(cmd)`
+/// that prints nothing can cause it too, because a missing operand means stdin.
 pub(crate) fn has_read_empty_stdin() -> bool {
     HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
 }

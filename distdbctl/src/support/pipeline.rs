@@ -39,8 +39,9 @@ pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSo
 /// well below 1,024, the limit at which the node stops reading requests.
 pub(crate) const WINDOW: usize = 256;
 
-/// How long a pipeline waits for its next input line after stdout was closed. If that line is a
-/// write, the error must say that it may have been applied.
+/// When stdout is closed, a pipeline's sending thread may already be sending the next input line.
+/// The pipeline waits this long to see that line. If it is a write, the error must warn that it may
+/// have been applied.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// The input of a pipeline: a file or stdin.
@@ -132,9 +133,9 @@ fn take_all<T>(
     Ok(())
 }
 
-/// Extends the `error` that ended a pipeline, such as a lost connection or a closed stdout. The new
-/// message says how many input lines got no result, and whether one is a write that may have been
-/// applied.
+/// Adds to the message of the `error` that ended a pipeline: how many input lines got no result,
+/// and whether they include a write that may have been applied. `may_change` says whether the first
+/// of these lines is a write; the others are in `pending`.
 fn with_unanswered_lines<T>(
     error: CliError,
     may_change: bool,
@@ -165,7 +166,7 @@ struct PipelineReplyReceiver {
 
 impl PipelineReplyReceiver {
     /// Returns the next input line that the sending thread has queued, or `None` at the end of the
-    /// input. Saves the session and flushes the output before it blocks.
+    /// input. If it must wait for one, it first saves the `--session` file and flushes stdout.
     fn next<T>(
         &self,
         pending: &Receiver<InFlightPipelineLine<T>>,

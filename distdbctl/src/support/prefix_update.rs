@@ -34,12 +34,13 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The maximum number of keys whose existence a transaction can check with one condition each. One
-/// further condition is reserved for the prefix as a whole.
+/// The most keys that a transaction can guard against concurrent deletion with one "key exists"
+/// condition each. A transaction may have `STEPS_MAX` conditions, and one is needed to detect
+/// concurrent puts.
 const INDIVIDUALLY_GUARDED_MAX: usize = STEPS_MAX - 1;
 
-/// The bytes that the client adds to a request line: the timeout, and the id that makes a retry
-/// harmless.
+/// The bytes to reserve in a request line for two fields that the client adds when it sends it: the
+/// timeout and the idempotency id.
 const CALL_ENVELOPE_BYTES: usize = 160;
 
 /// The current or wanted contents of a key: its value and its lease.
@@ -63,7 +64,8 @@ pub(crate) struct PrefixSnapshot {
     at: Moment,
     /// Whether `add_binary` has added the binary keys to the snapshot.
     has_binary: bool,
-    /// The highest `mod_revision` of the keys in the snapshot. Any later write has a higher one.
+    /// The highest `mod_revision` among the snapshot's keys. A key with a higher one was written
+    /// after the snapshot, which is how concurrent puts are detected.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, ValueWithLease>,
 }
@@ -88,7 +90,8 @@ impl PrefixSnapshot {
         Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
     }
 
-    /// Whether the snapshot is incomplete because the prefix had binary keys, which `read` skips.
+    /// Whether the prefix had binary (non-text) keys when the snapshot was taken. `read` leaves
+    /// such keys out of the snapshot.
     pub(crate) fn omits_any(&self, client: &mut CliNodeClient) -> Result<bool, CliError> {
         binary_keys::has_any(client, &self.prefix, Some(self.at))
     }
@@ -161,8 +164,9 @@ impl PrefixSnapshot {
         Ok(CliExitCode::DONE)
     }
 
-    /// Rewords a "cluster too old" `error` if the cause is the snapshot's size: checking so many
-    /// keys for concurrent changes needs cluster version 3.
+    /// Improves a "cluster too old" `error` if it arose because the snapshot has many keys:
+    /// guarding that many against concurrent changes needs cluster version 3. Returns other errors
+    /// unchanged.
     fn explain(&self, error: CliError) -> CliError {
         let is_old =
             matches!(error.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
@@ -239,15 +243,16 @@ impl PrefixSnapshot {
     }
 }
 
-/// Returns the current revision of the Raft store. This works even if some keys under `prefix` are
-/// not in raft mode.
+/// Returns the cluster's current revision in raft mode, from a count-only scan of `prefix`. The
+/// scan works even if some keys under `prefix` use another consistency mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;
     client.call::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
 }
 
-/// Lists the keys with `prefix` at the moment `at`, omitting those that are not in raft mode.
+/// Lists the keys with `prefix` as they were at the revision or time `at`. Omits keys that are not
+/// in raft mode.
 pub(crate) fn items_at(
     client: &mut CliNodeClient,
     prefix: &str,

@@ -15,8 +15,9 @@ use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::CliErrorCode;
 use crate::term::output::CliOutputStreams;
 
-/// The time limit for the extra reads that look for an ambiguous prefix at a local node. It is
-/// short, so that a hung node doesn't make the command wait for its timeout twice.
+/// The time limit for the extra reads that check whether a prefix such as `app` also matches keys
+/// outside `app/`. It is short, because the reads only serve a warning: a hung node should not cost
+/// the command a second full timeout. It does not apply with `--host`.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Warns if a prefix such as `app` has matched keys both inside and outside `app/`.
@@ -38,8 +39,8 @@ pub(crate) fn if_ambiguous<'a>(
 }
 
 /// Warns if a prefix such as `app` matches keys both inside and outside `app/`. Unlike
-/// [`if_ambiguous`], it queries the node, for three keys: the first with the prefix, the first from
-/// `app/` on, and the first after all of `app/`.
+/// [`if_ambiguous`], it needs no list of keys. It asks the node for the first matching key from
+/// each of three positions: `app`, `app/`, and the end of `app/`.
 pub(crate) fn if_ambiguous_at_node(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -64,7 +65,8 @@ pub(crate) fn if_ambiguous_at_node(
     if_ambiguous(prefix, &keys, output);
 }
 
-/// Warns if access rules may have hidden keys from a read of this prefix.
+/// Warns that a list of `prefix` may be incomplete, if the user has permission to read only a part
+/// of the prefix.
 pub(crate) fn if_partly_hidden(
     client: &mut CliNodeClient,
     prefix: &str,

@@ -95,11 +95,11 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     PreparedRequest::trying(Request::Transact(transaction), keeping_put_output)
 }
 
-/// Sends a put that attaches a lease, which the key may already have.
+/// Sends a put that rewrites a key with the lease that it may already have.
 ///
-/// Only a lease's owner may name it in a put, but anybody may keep a key's current lease. So if the
-/// put is denied, it is retried with `keep_lease`. That is not tried first, because it needs
-/// cluster version 2.
+/// If that lease belongs to another user, the node denies the put: only a lease's owner may attach
+/// it. The put is then retried with `keep_lease`, which anybody may use. That is not the first
+/// choice, because it needs cluster version 2.
 pub(crate) fn put_with_lease(
     client: &mut CliNodeClient,
     put: keys::Put,

@@ -21,19 +21,20 @@ pub(crate) mod view;
 
 use std::time::Duration;
 
-/// How often the lock that orders a rollout's restarts is polled, when its holder needs to be
-/// known. Polling is necessary because a lock can't be watched.
+/// The interval for polling the lock that makes a rollout's processes restart one at a time.
+/// Polling is necessary because locks, unlike keys, can't be watched.
 pub(crate) const LOCK_POLL: Duration = Duration::from_secs(5);
 
-/// How long the connected `exec --rollout` processes need, at most, to react to a change of their
-/// keys. By then, each that must restart has queued for the rollout's lock.
+/// After a rollout's configuration changes, every connected `exec --rollout` process that must
+/// restart is expected to queue for the restart lock within this time.
 pub(crate) const QUEUE_TIME: Duration = Duration::from_secs(3);
 
 /// The key prefix of all rollouts.
 const ROLLOUTS: &str = "rollout/";
 
-/// The prefix, below `rollout/NAME/`, of the keys in which processes report on themselves. It sorts
-/// after the keys `good`, `trying` and `failed`, so a list of those three can stop before it.
+/// Each `exec --rollout` process publishes its status in a key under `rollout/NAME/units/`. This
+/// name sorts after the rollout's other keys (`failed`, `good`, `trying`), so a list of those can
+/// stop before the many per-process keys.
 pub(crate) const UNITS: &str = "units/";
 
 /// Returns the key prefix of the rollout `name`: `rollout/NAME/`.
@@ -41,10 +42,12 @@ pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
 }
 
-/// Returns the key, relative to `rollout/NAME/`, of the rollout record `name`, such as `good`.
+/// Returns the key of one of a rollout's records (`name` is `good`, `trying` or `failed`), relative
+/// to `rollout/NAME/`.
 ///
-/// If a rollout has several prefixes, only one can use the plain key. The others pass their prefix
-/// as `apart`, and get a key such as `good/PREFIX`.
+/// Normally the key is just `name`. If one rollout distributes several key prefixes, only one of
+/// them can use that key. Each other prefix is passed as `apart`, and gets a key such as
+/// `good/PREFIX`.
 pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
     apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))
 }

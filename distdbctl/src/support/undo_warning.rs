@@ -10,12 +10,14 @@ use serde_json::Value;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::output::CliOutputStreams;
 
-/// A node compacts a history that exceeds its limits within this time.
+/// How long a node may take to compact its revision history, once that has outgrown its size
+/// limits.
 const COMPACTION_TIME_MAX: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A deletion of several keys in raft mode, which may be too large for `revert` to undo. `Ord`
-/// compares the number of deleted keys first.
+/// A deletion of several keys in raft mode. If it overflows the node's revision history, `revert`
+/// can't undo it. Deletions are ordered by their number of keys, so that a batch can pick its
+/// largest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BulkDeletion {
     deleted: u64,
@@ -74,9 +76,9 @@ fn is_beyond_history(client: &mut CliNodeClient, deleted: u64, revision: u64) ->
         if raft.floor >= revision || limits.is_some_and(|limits| deleted >= limits.events) {
             return Some(true);
         }
-        // We don't know the size of the deleted values, so we can't predict whether the node will
-        // compact the deletion away. Poll until it has, or until its history is within the byte
-        // limit.
+        // The node also compacts its history if that exceeds a byte limit. We can't predict this,
+        // because we don't know the size of the deleted values. So poll: the deletion can be undone
+        // if the node has applied it, and its history is within the limit.
         if status.revision >= revision
             && limits.is_none_or(|limits| raft.history_bytes <= limits.bytes)
         {

@@ -50,20 +50,21 @@ impl<T: Serialize> JsonSerializable for T {
     }
 }
 
-/// A command's result as text, before it is laid out for a terminal or a pipe. The command `batch`
-/// prints each result on one line, including parts that are otherwise hidden.
+/// A command's result in the text format, before it is laid out for a terminal or a pipe. In a
+/// `batch`, every variant is flattened to one line, which includes the parts that are normally
+/// hidden.
 #[derive(Debug, Clone)]
 pub(crate) enum TextOutput {
     /// Text that `distdbctl` has composed, printed without wrapping.
     Plain(String),
     /// Sentences, which are wrapped on a terminal.
     Prose(String),
-    /// Lines that only `-v` shows.
+    /// Details that a single command prints only with `--verbose`.
     Extra(String),
     /// A stored value, as raw bytes.
     Value(Vec<u8>),
-    /// The result of a write with `--previous`. The string is the write's normal output, which only
-    /// `batch` prints. The bytes are the key's previous value, if it had one.
+    /// The result of a write with `--previous`: the write's usual output, and the key's old value
+    /// if it had one. A single command prints only the old value; `batch` prints both.
     Previous(String, Option<Vec<u8>>),
     /// The value of a key that holds a set. The first field has its elements, printed one per line.
     /// The second has the whole value, which `--output raw` prints.
@@ -108,7 +109,8 @@ pub(crate) fn of(item: &Item) -> Result<Vec<u8>, CliError> {
     value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
 }
 
-/// One reply, or several of a kind, with their text form and exit code.
+/// A command's result, ready to print: the node's replies for JSON output, their text form, and the
+/// exit code.
 #[derive(Debug, Serialize)]
 pub(crate) struct CommandOutput<R> {
     replies: Vec<R>,
@@ -134,7 +136,8 @@ impl<R: Serialize> CommandOutput<R> {
         Self { warning, ..self }
     }
 
-    /// Sets the exit code to [`CliExitCode::FOUND_SOMETHING`] unless `is_ok`.
+    /// If `is_ok` is false, sets the exit code to [`CliExitCode::FOUND_SOMETHING`], which means
+    /// that a check has failed.
     pub(crate) fn fail_unless(self, is_ok: bool) -> Self {
         self.or(is_ok, CliExitCode::FOUND_SOMETHING)
     }

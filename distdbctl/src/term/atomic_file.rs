@@ -37,8 +37,8 @@ pub(crate) struct AtomicFile {
     pub(crate) unfinished: Option<PathBuf>,
     file: File,
     unsynced_bytes: usize,
-    /// The hidden directory into which [`Self::end_name_in`] moves the temporary file if it is a
-    /// systemd unit.
+    /// If the file is a systemd unit: the hidden directory in which it is validated under its final
+    /// name. [`Self::end_name_in`] creates it.
     folder: Option<TempDir>,
 }
 
@@ -85,8 +85,9 @@ impl AtomicFile {
         written.map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Gives the new file the owner, mode and ACL of the file that it replaces, except where
-    /// `wanted` overrides them. If there is no old file, the default mode is `mode`.
+    /// Sets the new file's permissions. The owner and mode in `wanted` have priority. The rest,
+    /// including the ACL, is copied from the file that is being replaced. `mode` is the fallback if
+    /// there is no such file.
     pub(crate) fn keep_rights(&self, wanted: FilePermissions, mode: u32) -> Result<(), CliError> {
         if self.unfinished.is_none() {
             return Ok(());
@@ -109,7 +110,7 @@ impl AtomicFile {
     }
 
     /// Renames the temporary file to a hidden name that ends in `name`, and returns the new path.
-    /// The check command of `render` validates this file, and may detect the format from its name.
+    /// The validator that `render --check` runs on the file may detect its format from the name.
     ///
     /// The file stays in its directory, so that relative includes work. The exception is a systemd
     /// unit: it needs its exact name, so it is moved into a hidden subdirectory.
@@ -136,9 +137,9 @@ impl AtomicFile {
         self.rename().map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Like [`Self::finish`], but overwrites the target in place if it is a mount point, as in a
-    /// container, where a rename fails. That is not atomic, so use this only for content that can
-    /// be generated again.
+    /// Renames the file to its final name, like [`Self::finish`]. That fails if the target is a
+    /// mount point, such as a file mounted into a container. The target is then overwritten in
+    /// place, which is not atomic. So use this only for content that can be generated again.
     pub(crate) fn finish_or_overwrite(self, wanted: FilePermissions) -> Result<(), CliError> {
         let finished = match (self.rename(), &self.unfinished) {
             (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
@@ -169,8 +170,8 @@ impl Drop for AtomicFile {
 /// command finds them too.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
-    // If the directory is unreadable, create no links: the command that validates the unit could
-    // not have listed it either.
+    // Link to the other systemd units in `directory`. If it can't be listed, go on without links:
+    // the validating command could not have listed it either.
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let other = entry?.file_name();
         let is_type = |part: &str| UNIT_EXTENSIONS.split(' ').any(|extension| extension == part);

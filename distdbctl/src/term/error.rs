@@ -66,7 +66,8 @@ pub(crate) enum LocalErrorCode {
     Usage,
     /// No daemon answers at the socket yet; one may still start.
     NoDaemon,
-    /// Other nodes exist, but the named one has no directory.
+    /// The node that `--node` names has no directory in the runtime directory, although other nodes
+    /// have one.
     #[serde(rename = "no_daemon")]
     UnknownNode,
     /// It is unclear which daemon to use, or it can't be reached for a reason that waiting won't
@@ -138,8 +139,9 @@ impl CliError {
         self
     }
 
-    /// If a local error mentions a flag or path that came from an environment variable, appends the
-    /// variable's name to the message.
+    /// Tells the user where a bad setting came from. If this client-side error mentions a flag or
+    /// path that was set through an environment variable, appends that variable's name to the
+    /// message.
     #[must_use]
     pub(crate) fn naming(mut self, variables: &Variables) -> Self {
         use LocalErrorCode::{
@@ -166,8 +168,8 @@ impl CliError {
         matches!(self.applied, Some(Applied::Yes | Applied::Unknown))
     }
 
-    /// Returns the warning to print if a write's outcome is unknown. Error messages don't include
-    /// it.
+    /// Returns the warning that a write may have been applied, if its outcome is unknown. The
+    /// error's `message` does not say this, so it must be printed in addition.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         (self.applied == Some(Applied::Unknown))
             .then_some("it may have been applied; check before repeating")

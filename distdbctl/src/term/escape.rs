@@ -37,7 +37,8 @@ pub(crate) fn is_unsafe(sign: char) -> bool {
 }
 
 /// Makes text safe for a terminal by escaping all control characters except tab and newline. Those
-/// that may appear unescaped in JSON become `\uNNNN`, so JSON output keeps its meaning.
+/// that JSON allows unescaped, such as DEL, are written in JSON's own `\uNNNN` syntax. So JSON
+/// output stays valid, with the same meaning.
 pub(crate) fn visible(bytes: &[u8]) -> Cow<'_, str> {
     let must_go = |sign| is_unsafe(sign) && sign != '\t' && sign != '\n';
     if let Some(text) = str::from_utf8(bytes).ok().filter(|text| !text.contains(must_go)) {

@@ -11,7 +11,8 @@ use nix::unistd::Pid;
 static HELPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Spawns `command`, and records its pid as one of `distdbctl`'s own helper processes, such as ssh.
-/// `exec --restart` must tell these from the orphans of the user's command.
+/// When `exec --restart` stops the user's command and the processes that it left behind, it must
+/// spare these helpers.
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
     // Keep the list of helpers locked during the spawn. Otherwise another thread could find the new
     // process before it is listed, and take it for an orphan of the user's command.

@@ -15,7 +15,8 @@ pub(crate) fn catch() -> io::Result<OwnedFd> {
     Ok(SignalFd::new(&interrupt())?.into())
 }
 
-/// Sleeps between two attempts. Ctrl-C kills the process or, if it is caught, returns an error.
+/// Sleeps before a retry. If this process is catching Ctrl-C, that ends the sleep with an error;
+/// otherwise it kills the process as usual.
 pub(crate) fn pause(duration: Duration) -> Result<(), ReceiveError> {
     let Ok(signals) = SignalFd::new(&interrupt()) else {
         std::thread::sleep(duration);

@@ -9,17 +9,18 @@ use crate::term::output::CliOutputStreams;
 /// Reports the periods in which a long-running command has no working node.
 #[derive(Debug, Default)]
 pub(crate) struct OutageReporter {
-    /// When the current outage began, and whether "still waiting" was printed; `None` outside an
-    /// outage.
+    /// When the current outage (no reachable node) began, and whether the reminder "still waiting"
+    /// has been printed for it. `None` if there is no outage.
     lost: Option<(Instant, bool)>,
 }
 
 impl OutageReporter {
-    /// Handles a transient `error` of a long-running command. The first error of an outage is
-    /// printed, followed by "waiting" and the text `then`.
+    /// Decides whether a long-running command goes on after the transient `error`: `Ok` means
+    /// retry. The first error of an outage is printed as `ERROR; waiting THEN`, where `then` is a
+    /// phrase such as "to resume".
     ///
-    /// Once the outage outlasts the timeout, a second message is printed. If the user gave
-    /// `--timeout` explicitly, the error is returned instead.
+    /// If the outage outlasts an explicit `--timeout`, the error is returned. If it outlasts the
+    /// default timeout, one reminder is printed, and the command keeps waiting.
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,

@@ -79,7 +79,8 @@ impl CliOutputStreams {
         self.is_verbose
     }
 
-    /// Whether to show progress, because stderr is a capable terminal and `--quiet` is not set.
+    /// Whether progress should be shown: stderr is a terminal that supports escape sequences, and
+    /// `--quiet` is not set.
     pub(crate) fn has_spectator(&self) -> bool {
         !self.is_quiet && !is_dumb() && io::stderr().is_terminal()
     }

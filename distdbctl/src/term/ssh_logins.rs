@@ -16,15 +16,16 @@ pub(crate) struct SshLogins(Mutex<SshLoginsState>);
 pub(crate) struct SshLoginsState {
     /// The `ssh` processes of closed connections that have not been reaped yet.
     pub(crate) ended: Vec<Child>,
-    /// An ssh login that has not finished yet, and its start time. The next connection attempt
-    /// continues it, because locks and watches use connection timeouts that are shorter than a
-    /// login.
+    /// An ssh login that was still in progress when its connection attempt timed out, and its start
+    /// time. The next attempt continues it instead of starting over. Locks and watches need this,
+    /// because their connection timeouts can be shorter than a login.
     pub(crate) pending: Option<(Connection, Child, Instant)>,
     /// Whether this command has connected over `ssh` before. If so, a failure to connect is treated
     /// as an outage, not as a configuration error.
     pub(crate) has_worked: bool,
-    /// How many of the command's ssh connections have hung. After a hang, each new login gets a
-    /// time limit, and the other connections are presumed hung until they receive data.
+    /// How many of the command's ssh connections have hung. Once one has, new logins get a time
+    /// limit. Each hang also makes the command's other connections count as hung, until they next
+    /// receive data.
     pub(crate) hangs: u32,
 }
 

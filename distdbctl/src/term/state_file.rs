@@ -26,18 +26,19 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The version of the files' format.
 const VERSION: u32 = 1;
 
-/// The pause between attempts to lock; longer than the lock is usually held.
+/// The pause between two attempts to lock a state file. Another process usually holds the lock for
+/// less than this.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
-/// A small file that keeps state between commands, such as a session or a watch's cursor: its path,
-/// and what error messages call it.
+/// The path of a small file that keeps state between commands, such as a `--session` file or a
+/// watch's cursor, with the names that error messages use for it.
 #[derive(Debug, Clone)]
 pub(crate) struct StateFile {
     pub(crate) path: PathBuf,
     /// The word for this kind of file in error messages: `session` gives "can't read session file".
     pub(crate) name: &'static str,
-    /// What the file should be, such as `session file`, for the error "... is not a usable session
-    /// file".
+    /// The description of this kind of file in the error for invalid content. For example,
+    /// `session file` gives "... is not a usable session file".
     pub(crate) purpose: &'static str,
 }
 
@@ -120,10 +121,11 @@ impl StateFile {
     ) -> io::Result<File> {
         let path = fs::canonicalize(&self.path)?;
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        // Choose the temporary file's name. A watch's cursor file, the only kind with `is_synced`,
-        // has a single writer. It gets a fixed name, so that crashes leave at most one stale file.
-        // A session file gets a random name: it may be in /tmp, where another user could take a
-        // predictable one.
+        // Choose the temporary file's name:
+        // - A watch's cursor file (the only caller with `is_synced`) has a single writer. It uses a
+        //   fixed name, so that crashes leave at most one stale temporary file.
+        // - A session file uses a random name. It may be in /tmp, where another user could create a
+        //   predictable name first.
         let suffix =
             if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
         name.push(format!(".{suffix}"));
@@ -140,8 +142,8 @@ impl StateFile {
             let before = old.metadata()?;
             copy_attributes(&path, &file)?;
             file.set_permissions(before.permissions())?;
-            // Ignore a failure: only root can change the owner, and other users normally own the
-            // file already.
+            // Try to keep the old file's owner. Only root may change an owner, but any other user
+            // normally owned the old file anyway, so a failure is ignored.
             let _ = fchown(&file, Some(before.uid()), Some(before.gid()));
             if is_synced {
                 file.sync_all()?;

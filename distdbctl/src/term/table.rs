@@ -4,8 +4,8 @@ use textwrap::core::display_width;
 
 const GAP: u16 = 2;
 
-/// The widest cell that affects its column's width. A wider one shifts only the rest of its own
-/// row.
+/// A table column is padded to at most this width. A longer cell overflows, and pushes the rest of
+/// its own row to the right, instead of widening the column for all rows.
 const COLUMN_WIDTH_MAX: usize = 64;
 
 /// Formats the rows with aligned columns, one line each. Rows may have different numbers of cells.
@@ -28,8 +28,8 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// The columns that a table may omit to fit a terminal, the most important one first. A table always
-/// keeps its first column, and those that are not named here.
+/// The columns that may be dropped when a table is too wide for the terminal. The earlier a name is
+/// listed, the higher its priority to stay. A table's first column is never dropped.
 const MINOR_COLUMNS: [&str; 22] = [
     "address",
     "link",

@@ -32,9 +32,8 @@ use crate::tools::bench::report::BenchReport;
 use crate::tools::bench::stats::BenchStats;
 use crate::tools::bench::workload::BenchWorkload;
 
-/// The minimum number of clients that write the keys before a benchmark, and delete them
-/// afterwards. These phases are not measured, and would be slow with as few clients as `--clients
-/// 1`.
+/// The minimum number of clients for the unmeasured phases of a benchmark: writing the keys
+/// beforehand, and deleting them afterwards. It keeps these phases fast even with `--clients 1`.
 const SETUP_CLIENTS_MIN: usize = 64;
 
 pub(crate) fn bench(

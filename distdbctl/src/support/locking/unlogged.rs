@@ -44,8 +44,9 @@ impl UnloggedLeaseClient {
         self.client.timeout().min(self.ttl / 3)
     }
 
-    /// Sends `request`, preferably as its variant for unlogged leases, whose renewals bypass the
-    /// Raft log. Sends it unchanged if there is no such variant, or the cluster is too old for it.
+    /// Sends `request` in its "unlogged" form, for a lease whose renewals bypass the Raft log.
+    /// Falls back to the ordinary form if the request has no unlogged one, or the cluster is too
+    /// old.
     pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         if let Some(unlogged) =
             request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
@@ -60,7 +61,8 @@ impl UnloggedLeaseClient {
         self.send(request)
     }
 
-    /// Sends the `request` for `lease`. Returns `None` if there is no lease, or it has ended.
+    /// Builds a request about `lease` with the constructor `request`, and sends it. Returns `None`
+    /// if `lease` is `None` or has ended.
     pub(crate) fn on_lease<R: DeserializeOwned>(
         &mut self,
         lease: Option<LeaseId>,

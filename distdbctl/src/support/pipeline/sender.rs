@@ -15,7 +15,8 @@ use crate::support::pipeline::source::{
 use crate::term::client::session::pipelined::PipelinedSession;
 use crate::term::error::CliError;
 
-/// A line of input, on its way from the sender to the receiver.
+/// An input line of a pipeline, as the thread that sends requests hands it to the thread that reads
+/// the replies.
 pub(super) enum InFlightPipelineLine<T> {
     /// The line's request was sent to the node, so a reply is expected.
     Sent {
@@ -24,7 +25,7 @@ pub(super) enum InFlightPipelineLine<T> {
         may_change: bool,
     },
     Refused(InvalidInputLine),
-    /// The input can't be read any further.
+    /// Reading the pipeline's input file or stdin has failed, which ends the pipeline.
     Unreadable(CliError),
 }
 
@@ -44,7 +45,8 @@ pub(super) struct PipelineRequestSender<T> {
     queue: SyncSender<InFlightPipelineLine<T>>,
     /// Gets one message for each reply that the pipeline's receiving thread has read.
     answered: Receiver<()>,
-    /// The number of sent requests for which no message has arrived on `answered` yet.
+    /// The number of requests that were sent, but whose replies the receiving thread has not
+    /// reported yet.
     unanswered: usize,
     order: Order,
     timeout: Duration,
@@ -63,11 +65,11 @@ impl<T> PipelineRequestSender<T> {
         Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
     }
 
-    /// Sends all requests of `source`. Returning closes the queue, which tells the receiver to
-    /// finish.
+    /// Sends all requests of `source`. On return, `self` and its channel to the thread that reads
+    /// the replies are dropped, which tells that thread that the input has ended.
     pub(super) fn run(mut self, mut source: impl PipelineRequestSource<Known = T>) {
-        // Ignore the error: the receiver has either exited, or notices the failed connection
-        // itself.
+        // There is no need to report an error here. The thread that reads the replies has either
+        // exited already, or will notice the failed connection itself.
         let _ = self.send_all(&mut source).and_then(|()| self.flush());
     }
 

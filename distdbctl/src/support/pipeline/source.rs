@@ -24,7 +24,7 @@ pub(crate) enum PipelineReadOutcome<T> {
     /// The input gave no request yet: it was a comment, or only part of a command.
     Nothing,
     Refused(InvalidInputLine),
-    /// The input can't be read any further.
+    /// Reading the pipeline's input file or stdin has failed, which ends the pipeline.
     Broken(CliError),
     End,
 }

@@ -5,12 +5,14 @@ use common::ops::reply;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
-/// Builds the output for a successful write. As text, this is the revision, hidden by default.
+/// Builds the output for a successful write. Its text form is the write's revision, which is hidden
+/// unless `-v` is given.
 pub(crate) fn written(reply: reply::Written) -> CommandOutput<reply::Written> {
     CommandOutput::new(TextOutput::Extra(reply.revision.to_string()), reply)
 }
 
-/// Formats a list with one line for each item. With `values`, the keys are omitted.
+/// Formats a list of keys, one line each. If `values` is true, a line has only the value, without
+/// the key.
 pub(crate) fn listed(
     items: Vec<reply::Item>,
     values: bool,

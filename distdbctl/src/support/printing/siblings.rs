@@ -20,8 +20,9 @@ fn value(sibling: &Sibling) -> Result<Vec<u8>, CliError> {
     Ok(answer::value(&sibling.value, &sibling.value_b64)?.unwrap_or_default())
 }
 
-/// Formats one line for each sibling: its value, the id of its write, and the time. A key with a
-/// single value gets a line too, with dashes for the details that the node omits.
+/// Formats one line for each of a key's concurrent values (siblings): the value, and the id and
+/// time of its write. If the key has a single value, the node sends no id or time, so dashes are
+/// printed instead.
 pub(crate) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliError> {
     let lines = match &reply.item {
         Some(item) if reply.siblings.is_empty() => {

@@ -7,8 +7,8 @@ use common::ops::transaction::StepDone;
 
 use crate::term::client::decode;
 
-/// Returns a warning if the reply `line` has only part of a list of keys. For commands that print
-/// the node's reply unchanged.
+/// Returns a warning if `line`, the node's reply to `request`, has only part of a list of keys. It
+/// is for commands that print a reply unchanged, and so fetch no further pages.
 pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
     if txn::general(&request).is_some() {
         return in_results(&txn::result(&request, line).ok()?.results);
@@ -44,7 +44,8 @@ pub(crate) fn in_results(results: &[StepDone]) -> Option<String> {
     })
 }
 
-/// Returns a warning if the keys that a transaction or a deletion returns are truncated.
+/// Returns a warning if the node has truncated `page`, a list of keys in the reply to a transaction
+/// or a range deletion.
 pub(crate) fn in_page(page: &Page) -> Option<String> {
     page.cut.then(|| match page.revision {
         Some(revision) => format!(

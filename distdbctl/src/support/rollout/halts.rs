@@ -18,12 +18,12 @@ use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The page size for listing the keys under `rollout/`. If a page ends within a rollout's
-/// per-process keys (`units/`), the listing skips ahead to the next rollout.
+/// The page size for listing the keys under `rollout/`, to find the state of every rollout.
 const PAGE_KEYS: u64 = 100;
 
-/// The `good`, `trying` and `failed` records of one rollout. A prefix with keys of its own, such as
-/// `good/PREFIX`, is listed as a separate rollout.
+/// A rollout as found under `rollout/`, with its records of which configuration works (`good`), is
+/// being tested (`trying`) and has failed (`failed`). If a rollout keeps separate records for
+/// several key prefixes, each set is listed as a rollout of its own.
 #[derive(Default)]
 pub(crate) struct ListedRollout {
     pub(crate) name: String,
@@ -33,15 +33,16 @@ pub(crate) struct ListedRollout {
     records: RolloutRecords,
 }
 
-/// Returns the rollouts that have stopped because the current keys failed. Each comes with its
-/// `failed` record, which says where and why.
+/// Returns the rollouts that have stopped because a process failed with the current configuration.
+/// Each comes with its `failed` record, which names the process and the reason.
 pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutRecord)> {
     let deadline = Deadline::after(LOOKUP_MAX);
     let mut halted = Vec::new();
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
-        // Ignore the failure if the keys have changed since. Only a running `exec --rollout`
-        // deletes an outdated `failed` record, and there may be none.
+        // A failure no longer stops the rollout if the configuration has changed since. Its
+        // `failed` record can still exist, because only a running `exec --rollout` process deletes
+        // it.
         let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
         if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));
@@ -94,8 +95,9 @@ pub(crate) fn warn_of_lost_states(
 }
 
 impl ListedRollout {
-    /// Whether a rollout's `record` is known to come from an earlier cluster, as after an `import`.
-    /// It does if its stored key count differs from this cluster's count at the same revision.
+    /// Whether a rollout's `record` was evidently copied from another cluster, as by `import`. A
+    /// record says "the prefix had N keys at revision R". It is foreign if this cluster had a
+    /// different number of keys at R.
     fn is_foreign(
         &self,
         record: &RolloutRecord,
@@ -110,8 +112,8 @@ impl ListedRollout {
             .is_some_and(|page| page.count > 0 && page.count != record.keys as u64)
     }
 
-    /// Whether the rolled-out keys changed between `record.revision` and `at` (default: now).
-    /// Returns `None` if the keys can't be read.
+    /// Whether a key under the rollout's prefix was written or deleted after `record.revision`, up
+    /// to the revision or time `at` (`None` means now). Returns `None` if the keys can't be read.
     fn has_changed_since(
         &self,
         record: &RolloutRecord,
@@ -152,8 +154,9 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
             let apart = if RolloutRecords::NAMES.contains(&part) { apart } else { "" };
             let rollout = rollouts.entry((name.to_owned(), apart.to_owned())).or_default();
             name.clone_into(&mut rollout.name);
-            // If the records name different prefixes, keep the first. Keys are listed in sorted
-            // order, so the `failed` record has priority.
+            // A rollout's records each name the key prefix that is rolled out, and they may
+            // disagree. The first one listed wins, in the alphabetical order `failed`, `good`,
+            // `trying`.
             rollout.prefix = rollout.prefix.take().or(record.prefix.clone());
             match part {
                 "good" => rollout.records.good = Some(record),

@@ -22,9 +22,9 @@ use crate::term::error::CliError;
 /// turns out to have been replaced, for example by a restore.
 const LOOKS_MAX: usize = 3;
 
-/// How many past versions of a rollout's `good` key are searched for the previous working
-/// configuration. Many versions can refer to one configuration, because `good` is also updated when
-/// keys are rewritten with unchanged values.
+/// A rollout's `good` key names its last working configuration. To find the one before that, at
+/// most this many past versions of the key are read. One is not enough, because `good` is also
+/// updated when the same configuration is written again.
 const GOOD_VERSIONS_MAX: usize = 100;
 
 /// The step limit of the binary search for the revision at which a prefix last changed. It is
@@ -36,11 +36,12 @@ pub(crate) struct RolloutObserver {
     cluster_id: Option<ClusterId>,
     /// How many times this observer has noticed that the cluster was replaced, as by a restore.
     epoch: u32,
-    /// The highest revision at which the rolled-out keys were read. If a later read has a lower
-    /// one, the cluster was replaced.
+    /// The highest cluster revision seen so far when reading the rollout's configuration. Revisions
+    /// only grow, so a lower one means that the cluster was replaced, as by a restore.
     latest_revision: u64,
-    /// The revision and key count of the prefix's last change, as found by the previous read. It
-    /// shortens the next search for the last change.
+    /// The revision at which the rollout's configuration last changed, with its key count, as of
+    /// the previous poll. Finding that revision can take a binary search, which the next poll
+    /// starts from here.
     last_change: Option<RolloutRecord>,
     states: StateCache,
 }
@@ -50,9 +51,9 @@ impl RolloutObserver {
         Self { cluster_id, ..Self::default() }
     }
 
-    /// Reads the part of a rollout's status that a process needs to start its command. Stale reads
-    /// suffice for this. Unlike `look`, it neither reads the rollout's lock nor searches for the
-    /// revision of the keys' last change.
+    /// Reads what `exec --rollout` needs to start its command: the current configuration, and the
+    /// records of which versions work or have failed. Stale reads suffice for this. Unlike `look`,
+    /// it skips the restart lock, and the search for the revision of the last change.
     pub(crate) fn look_for_start(
         &mut self,
         source: &mut impl RolloutSource,
@@ -119,15 +120,15 @@ impl RolloutObserver {
         Ok(source.read_cluster_id()? != self.cluster_id)
     }
 
-    /// Clears the cached keys, so that they are read again. Call it after a lost connection: the
-    /// node may have restarted from an old copy of its data. It then reuses revisions for other
-    /// changes, and its unchanged cluster id does not reveal that.
+    /// Clears the cache of the rollout's configuration. Call it after a lost connection, because
+    /// the node may have restarted from an old copy of its data. A cached revision number could
+    /// then stand for different contents, although the cluster id is the same.
     pub(crate) fn forget_states(&mut self) {
         self.states = StateCache::default();
     }
 
-    /// Returns the configuration that the rollout had marked as working before `view.good`. Returns
-    /// `None` if it can't be found in the history.
+    /// Returns the working configuration that preceded the latest working one, `view.good`. It
+    /// searches the history of the rollout's `good` key, and returns `None` if it finds none there.
     pub(crate) fn read_previous_good(
         &mut self,
         source: &mut impl RolloutSource,
@@ -177,11 +178,12 @@ impl RolloutObserver {
     }
 }
 
-/// Finds the revision at which the keys in `state` were last written or deleted. This is the
-/// revision that `apply` or `delete` showed to the user.
+/// Finds the revision of the last put or deletion under the prefix of `state`. This is the revision
+/// that `apply` or `delete` showed to the user.
 ///
-/// The last write is known from the keys' `mod_revision`. Any later change is a deletion, which
-/// lowers the number of keys. So a binary search over the key count finds the last deletion.
+/// The last put is the highest `mod_revision`, but a later deletion leaves no such trace. After the
+/// last put, the number of keys can only fall. So a binary search finds the first revision with as
+/// few keys as `state`.
 fn last_change<'a>(
     source: &mut impl RolloutSource,
     state: &PrefixState,
@@ -205,9 +207,10 @@ fn last_change<'a>(
         match source.count_keys(at) {
             Ok(count) if count == state.values.len() => after = at,
             Ok(_) => before = at,
-            // The revision `at` is compacted, so continue at the next readable one, `error.floor`.
-            // Don't try `error.floor - 1`: a node answers for it even if a restore has skipped that
-            // revision, and a rollout must never store a skipped revision.
+            // The revision `at` is compacted, so continue at the oldest one left, `error.floor`. A
+            // node would also answer for `error.floor - 1`, but a restore may have skipped that
+            // number. The result may be stored in a rollout's record, so it must be a revision that
+            // really existed.
             Err(error) if error.code == COMPACTED => {
                 at = error.floor.map_or(after, u64::from);
                 if at >= after {

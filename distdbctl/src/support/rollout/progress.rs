@@ -51,16 +51,18 @@ pub(crate) struct ListedProcess {
 pub(crate) struct ProgressLook {
     pub(crate) progress: RolloutProgress,
     pub(crate) view: RolloutView,
-    /// The failure that has stopped the rollout of the current keys, if any. If a process died
-    /// during its restart, this is set even before a `failed` record is stored in the cluster.
+    /// The failure that has stopped the rollout of the current configuration, if any. A process
+    /// that died during its restart counts as a failure, even before anybody has stored that in the
+    /// cluster.
     pub(crate) halt: Option<RolloutRecord>,
     /// The rollout's processes, as of the last time that their reports were read.
     pub(crate) processes: Vec<ListedProcess>,
     /// Warnings about processes that fail their health check or still run old keys. The same
     /// warning can appear again in later polls.
     pub(crate) warnings: Vec<String>,
-    /// Whether all processes that still run old keys are unhealthy. Unless a restart begins within
-    /// [`QUEUE_TIME`], they are ignored, and the rollout counts as complete.
+    /// Whether the rollout only waits for unhealthy processes that still run the old configuration.
+    /// If none of them begins a restart within [`QUEUE_TIME`], the rollout counts as complete
+    /// without them.
     pub(crate) is_excusing: bool,
     /// How long to wait before polling the rollout again, even if no key changes. Progress also
     /// depends on the rollout's lock, which can't be watched.
@@ -73,13 +75,14 @@ pub(crate) struct ProgressTracker {
     observer: RolloutObserver,
     processes: Vec<ListedProcess>,
     listed_at: Option<Time>,
-    /// Identifies the restart in progress at the last poll, by the keys' revision and the `trying`
-    /// record. `turn_since` is when this last changed, which reveals a stalled rollout.
+    /// What the rollout was working on at the last poll: the configuration's revision, and the
+    /// record of the restart in progress, if any. If this stays the same for long (see
+    /// `turn_since`), the rollout has stalled.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// Since when the rollout's lock has been free and only unhealthy processes, if any, have run
-    /// old keys. After `QUEUE_TIME` of this, the rollout counts as complete without those
-    /// processes.
+    /// Since when the rollout has been finished, apart from any unhealthy processes that still run
+    /// the old configuration. Those get `QUEUE_TIME` from then on to begin a restart. After that,
+    /// the rollout counts as complete without them.
     excusable_since: Option<Time>,
 }
 
@@ -96,8 +99,9 @@ impl ProgressTracker {
         now: Time,
         is_last: bool,
     ) -> Result<ProgressLook, CliError> {
-        // This timer measures how long the rollout's lock has been free. Take it out of `self`, so
-        // that a failed read resets it: the lock may have been held while we could not see it.
+        // `excusable_since` measures how long the rollout's restart lock has been continuously
+        // free. Take it out of `self`, so that an early return on a failed read resets it: we can't
+        // know whether the lock stayed free meanwhile.
         let mut excusable_since = self.excusable_since.take();
         let is_list_due = is_last
             || excusable_since.is_some()
@@ -151,11 +155,13 @@ impl ProgressTracker {
         })
     }
 
-    /// Reads the rollout's status. The processes' reports can be many, so they are read only if
-    /// `is_list_due`, or if no restart is pending and they decide whether the rollout is complete.
+    /// Reads the rollout's status and, if needed, the status report of each of its processes. There
+    /// can be many reports. So they are read only if `is_list_due` is set, or once all restarts
+    /// seem to be over.
     ///
-    /// The reports are read before the lock. A process reports the new keys as soon as its restart
-    /// begins, so the restart is known to have ended only if the lock is free afterwards.
+    /// The reports are read before the restart lock. A process reports the new configuration as
+    /// soon as its restart begins. Only a lock that is free after that shows that the restart has
+    /// ended.
     fn read(
         &mut self,
         source: &mut impl RolloutSource,
@@ -206,9 +212,9 @@ struct ViewWithReports {
     reports: Option<Vec<Written<ProcessReport>>>,
 }
 
-/// Whether the current keys are recorded as working (`good`), and no process is restarting or
-/// waiting to restart. `good` alone is not enough: after a `revert` to the last working keys, it
-/// matches before any process has restarted.
+/// Whether a rollout's restarts are over: the current configuration is marked as working, and no
+/// process is restarting or waiting to. The mark alone is not enough: after a `revert` to the last
+/// working configuration, it is there before any process has restarted.
 fn are_turns_over(view: &RolloutView) -> bool {
     view.is_good(&view.current)
         && view.lock.is_idle()
@@ -224,9 +230,9 @@ fn read_halt(
     }
     let orphan = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current));
     let Some(orphan) = orphan else { return Ok(None) };
-    // A `trying` record without a lock holder suggests that a process died during its restart. But
-    // the restart may also have ended between our reads of the record and the lock, so read it
-    // again.
+    // A restart is recorded as in progress (`trying`), but its process no longer holds the restart
+    // lock. Either the process has died, or it finished between our reads of the record and the
+    // lock. Read the record again: if it is still there, the process has died.
     let is_still_there = source.read_records()?.records.trying.as_ref() == Some(orphan);
     Ok(is_still_there.then(|| orphan.clone().into_orphaned()))
 }

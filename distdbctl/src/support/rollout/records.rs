@@ -57,8 +57,9 @@ impl PrefixState {
         }
     }
 
-    /// Whether these keys are unchanged since `record.revision`. This needs no history: a write
-    /// would show in `written_at`, and a deletion in the number of keys.
+    /// Whether no key under the prefix was written or deleted since `record.revision`. This needs
+    /// no history: a put would have raised `written_at` above that revision, and deletions alone
+    /// would have lowered the number of keys.
     pub(crate) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
         !record.has_other_prefix_than(&self.prefix)
             && self.written_at <= record.revision
@@ -66,9 +67,9 @@ impl PrefixState {
     }
 }
 
-/// A rollout's stored reference to one version of its keys, by revision and number of keys. It
-/// deliberately has no hash of the values, because a reader could use a hash to test guesses of
-/// secret values.
+/// Identifies one version of a rollout's configuration, by the revision and the number of keys
+/// under its prefix. It is stored in the cluster, for example to mark that version as working. It
+/// has no hash of the values, because a hash would let readers test guesses of secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolloutRecord {
     pub(crate) revision: u64,
@@ -77,16 +78,17 @@ pub(crate) struct RolloutRecord {
     /// The prefix of the keys that are rolled out; `None` if distdb 0.5.0 wrote this record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prefix: Option<String>,
-    /// The fencing token of the rollout's lock, if the writer held that lock to restart its
-    /// command.
+    /// If the process that wrote this record held the rollout's restart lock: the fencing token of
+    /// that lock grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) turn: Option<u64>,
     #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     pub(crate) process: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
-    /// Whether this record is stored under a key such as `good/PREFIX` instead of plain `good`.
-    /// That happens when another prefix in the same rollout already uses the plain key.
+    /// Whether this record's key has the rolled-out prefix appended, as in `good/PREFIX` instead of
+    /// `good`. That is needed if the rollout also distributes another prefix, whose record occupies
+    /// the plain key.
     #[serde(skip)]
     pub(crate) is_set_apart: bool,
 }
@@ -96,9 +98,9 @@ impl RolloutRecord {
         self.prefix.as_ref().is_some_and(|own| own != prefix)
     }
 
-    /// Whether this record can have been written in this cluster, given the `mod_revision` of its
-    /// key. A record never refers to a future revision, so one that seems to was copied from
-    /// another cluster.
+    /// Whether this rollout record can originate from this cluster, given the `mod_revision` of the
+    /// key that stores it. A genuine record refers to a revision from before it was stored. One
+    /// that refers to a later revision was copied from another cluster.
     pub(crate) fn can_be_written_at(&self, mod_revision: u64) -> bool {
         self.revision != FORGOTTEN_REVISION && self.revision <= mod_revision
     }
@@ -184,9 +186,9 @@ pub(crate) struct StoredRecords {
     /// For `good`, `trying` and `failed`: whether its key has the form `good/PREFIX`. That form is
     /// used if another prefix in the same rollout has taken the plain key.
     pub(crate) are_set_apart: [bool; 3],
-    /// For `good`, `trying` and `failed`: whether the stored value comes from an earlier cluster.
-    /// Such a value is left out of `records`. The next write deletes it, because processes of older
-    /// releases would trust it.
+    /// For each of the rollout's keys `good`, `trying` and `failed`: whether its value was copied
+    /// from an earlier cluster, so that the revision in it is meaningless. We treat such a value as
+    /// absent. Older releases would trust it, so our next write removes it.
     pub(crate) are_foreign: [bool; 3],
 }
 
@@ -206,9 +208,11 @@ impl StoredRecords {
     }
 }
 
-/// How often the command of `exec --rollout` has crashed on one host with one version of its keys.
-/// The current run may be counted in advance, because a kill that also hits `exec` would leave no
-/// process to count the crash.
+/// How often the command of `exec --rollout` has crashed on one host with one version of its
+/// configuration.
+///
+/// A run may be counted as a crash before it has ended. If the command and `exec` are killed
+/// together, no process is left to count it afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CrashCount {
     pub(crate) state: RolloutRecord,
@@ -232,7 +236,8 @@ pub(crate) struct HostCrashes {
     #[serde(flatten)]
     pub(crate) count: CrashCount,
     pub(crate) pid: u32,
-    /// The writer's boot id and pid namespace. `pid` identifies the writer only while both match.
+    /// The boot id and pid namespace of the process that stored this crash count. `pid` is
+    /// meaningful only to a reader with the same boot id and namespace.
     pub(crate) scope: String,
 }
 
@@ -241,9 +246,10 @@ impl HostCrashes {
         Self { count, pid: process::id(), scope: pid_scope() }
     }
 
-    /// Whether the process that wrote this crash count ran in our boot and pid namespace, and has
-    /// exited. If not, the count may belong to another running service, or to another machine with
-    /// the same host name.
+    /// Whether the process that stored this crash count is known to have exited, which can be
+    /// checked only in the same boot and pid namespace. Only then may we take the count over.
+    /// Otherwise it may belong to another running service, or to another machine with the same host
+    /// name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
     }
@@ -259,8 +265,8 @@ fn pid_scope() -> String {
 /// command runs with, and its health.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessReport {
-    /// The revision of the keys that the command runs with, and the name of the process. If the
-    /// health check has failed, `runs.why` has the reason.
+    /// The name of the reporting process, and the revision of the configuration that its command
+    /// runs with. If its health check has failed, `runs.why` has the reason.
     #[serde(flatten)]
     pub(crate) runs: RolloutRecord,
     pub(crate) health: ReportedHealth,

@@ -13,20 +13,23 @@ pub(crate) trait RolloutSource {
     /// Reads the cluster's id, which changes when the cluster is rebuilt, restored or recovered.
     fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError>;
 
-    /// Reads the rollout's keys `good`, `trying` and `failed`. It does not filter out values that
-    /// were copied from an earlier cluster.
+    /// Reads the rollout's records of which configuration works (`good`), is being tested
+    /// (`trying`) and has failed (`failed`). The caller must filter out records that were copied
+    /// from an earlier cluster.
     fn read_records(&mut self) -> Result<StoredRecords, CliError>;
 
-    /// Reads the rollout's `good` key, which refers to the last working configuration, as it was at
-    /// the revision `at`. With `is_set_apart`, the key is `good/PREFIX`.
+    /// Reads the record of the rollout's last working configuration, as it was at the revision
+    /// `at`. It is read from the key `good/PREFIX` if `is_set_apart`, and otherwise from `good`.
+    /// Returns `None` if there was no such record.
     fn read_good_at(
         &mut self,
         is_set_apart: bool,
         at: u64,
     ) -> Result<Option<Written<RolloutRecord>>, CliError>;
 
-    /// Reads the rolled-out keys at the revision `at`, or else at the latest one. The result's
-    /// `revision` is the one that was read, even if the keys last changed earlier.
+    /// Reads the keys and values under the rollout's prefix at the revision `at`; `None` means the
+    /// latest. The result's `revision` is the revision of the read, not that of the keys' last
+    /// change.
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError>;
 
     /// Checks, without transferring values, whether the keys in `state` are still current. Returns

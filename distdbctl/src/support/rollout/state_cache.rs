@@ -8,8 +8,9 @@ use crate::support::rollout::records::{PrefixState, RolloutRecord};
 use crate::support::rollout::source::RolloutSource;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// How many past revisions of the rolled-out keys are cached. That is one each for the records
-/// `good`, `trying` and `failed`, for the previous `good`, and for a process that runs old keys.
+/// How many past versions of a rollout's configuration are cached. Five can be needed at once: the
+/// last two that worked, the one being tested, the one that failed, and one that a lagging process
+/// still runs.
 const REVISIONS_MAX: usize = 5;
 
 /// The maximum number of attempts to read a rollout's keys at a past revision. If that revision is
@@ -18,13 +19,15 @@ const HISTORY_READS_MAX: usize = 4;
 
 pub(super) const COMPACTED: CliErrorCode = CliErrorCode::Node(ErrorCode::Compacted);
 
-/// The result of reading a rollout's keys at the revision that one of its records refers to.
+/// The result of looking up a past version of a rollout's configuration, by the revision in one of
+/// the rollout's records.
 pub(super) enum NamedState {
     Found(PrefixState),
     /// The keys at that revision can no longer be read, because the history was compacted.
     Lost,
-    /// The rollout record was written in another cluster: its key count differs from this cluster's
-    /// count at the same revision.
+    /// The record that names the revision was copied from another cluster, so the revision is
+    /// meaningless here. This shows, for example, when this cluster had a different number of keys
+    /// at that revision than the record says.
     Foreign,
 }
 
@@ -55,9 +58,9 @@ impl StateCache {
         Ok(self.current.insert(source.read_state(None)?).clone())
     }
 
-    /// Looks up the keys and values at the revision that a rollout's `record` refers to. If that
-    /// revision is compacted, the oldest remaining one is used, provided that the keys did not
-    /// change in between.
+    /// Looks up the version of a rollout's configuration that `record` refers to. If
+    /// `record.revision` is compacted, a later revision serves just as well, provided that no key
+    /// under the prefix changed in between.
     pub(super) fn state_of(
         &mut self,
         source: &mut impl RolloutSource,

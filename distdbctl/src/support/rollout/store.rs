@@ -122,8 +122,8 @@ impl RolloutStore {
         naming.variables(&self.prefix, values, output)
     }
 
-    /// Reads how often the command has crashed on this host, as stored by an earlier `exec
-    /// --rollout` process. Returns `None` unless that process is known to have exited.
+    /// Reads the crash count that an earlier `exec --rollout` process on this host has stored for
+    /// its command. Returns `None` if there is none, or if that process may still be running.
     pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
         let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
@@ -217,8 +217,8 @@ impl RolloutSource for RolloutStore {
 
     fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError> {
         let page = self.reader.find_write_after(&self.prefix, state.written_at)?;
-        // The page lists keys written since `state` was read. If it is empty, the only possible
-        // change is a deletion, which would show in the count.
+        // `page` lists the keys that were written since `state` was read, and counts all keys under
+        // the prefix. If nothing was written and the count is the same, nothing was deleted either.
         let is_unchanged = page.items.is_empty() && page.count == Some(state.values.len() as u64);
         Ok(page.revision.filter(|_| is_unchanged))
     }

@@ -25,8 +25,9 @@ impl RecordSubject {
     }
 }
 
-/// A rollout's status, as one process has read it. The records in `stored` are read before the keys
-/// in `current`, so they never refer to a newer version than `current`.
+/// A rollout's status, as one process has read it: the current configuration, and the records of
+/// which versions work or have failed. The records are read first, so they never refer to a newer
+/// version than `current`.
 #[derive(Debug, Clone)]
 pub(crate) struct RolloutView {
     pub(crate) stored: StoredRecords,
@@ -37,8 +38,9 @@ pub(crate) struct RolloutView {
     pub(crate) trying: Option<RecordSubject>,
     pub(crate) failed: Option<RecordSubject>,
     pub(crate) lock: LockStatus,
-    /// The version of the keys that was known to work before `good`. It is read only before a
-    /// restart with the `good` version: if that restart fails, `good` may be reset to this one.
+    /// The working configuration that preceded `good`, the latest one that is marked as working. If
+    /// a restart with `good` fails after all, the mark may move back to this one. It is read only
+    /// before such a restart, and is `None` otherwise.
     pub(crate) previous_good: Option<PrefixState>,
     pub(crate) cluster_id: Option<ClusterId>,
     /// Increases whenever the cluster is replaced, as by a restore. The revisions in two views can
@@ -55,8 +57,8 @@ impl RolloutView {
         self.good.as_ref().is_some_and(|good| good.is_same_as(state))
     }
 
-    /// Whether a starting process may record the current keys as working. That is allowed if no
-    /// working version is known, and the current keys have not failed.
+    /// Whether a starting process may assume that the current configuration works, and mark it as
+    /// such. It may if no working version is on record, and no failure of the current one.
     pub(crate) fn accepts_any_start(&self) -> bool {
         self.good.is_none() && self.halt().is_none()
     }
@@ -67,9 +69,9 @@ impl RolloutView {
         self.records().failed.as_ref().filter(|_| self.failed == Some(RecordSubject::Current))
     }
 
-    /// Returns the record of a restart in progress (`trying`) if its writer no longer holds the
-    /// rollout's lock. Either the writer has died, or it finished its restart while this view was
-    /// read.
+    /// Returns the record of a restart in progress (`trying`), if the restarting process no longer
+    /// holds the rollout's lock. The process has probably died. But it may also have finished
+    /// between our reads of the record and the lock.
     pub(crate) fn orphan(&self) -> Option<&RolloutRecord> {
         let is_locked =
             |trying: &RolloutRecord| trying.turn.is_some() && trying.turn == self.lock.token;

@@ -27,8 +27,9 @@ pub(crate) enum WriteDestinationKind {
 
 impl WriteDestinationKind {
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
-        // Let the kernel resolve the path before we follow its symbolic links by hand. We then fail
-        // on any link that the kernel refuses to follow, such as another user's link in /tmp.
+        // The loop below follows symbolic links by hand, which would bypass the kernel's
+        // protections, such as the one against another user's link in /tmp. So let the kernel
+        // resolve the path first, and fail if it refuses.
         let is_special = match path.metadata() {
             Ok(metadata) => !metadata.is_file(),
             Err(error) if error.kind() == ErrorKind::NotFound => false,

@@ -52,12 +52,12 @@ impl FileOwner {
     }
 }
 
-/// Copies the extended attributes of `old` to `new`, including the ACL.
+/// Copies the extended attributes of `old` to `new`, including the ACL. A failure to copy the ACL
+/// is an error. Other attributes are copied if possible, because they may need privileges.
 ///
-/// Call it before copying the mode. In a file with an ACL, the mode's group bits hold the ACL's
-/// mask. On a file without the ACL, the same bits would grant access to the owning group.
-///
-/// Only a failure to copy an ACL is an error, because other attributes may need privileges.
+/// Call it before copying the mode, or the owning group could briefly get too much access. With an
+/// ACL, the mode's group bits are only the ACL's mask; without one, they grant access to that
+/// group.
 pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
     let mut value = vec![0; ATTRIBUTE_BYTES_MAX];

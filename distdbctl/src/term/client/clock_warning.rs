@@ -10,8 +10,9 @@ use common::ops::status::Status;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::output::CliOutputStreams;
 
-/// Whether this process has already asked if the cluster's clock was set back. A command that makes
-/// many reads by timestamp then warns about it only once.
+/// Whether this process has already checked the node's status for a clock that was set back, which
+/// makes reads by timestamp unreliable. It ensures that a command with many such reads warns only
+/// once.
 static HAS_ASKED: AtomicBool = AtomicBool::new(false);
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others take no time")]

@@ -30,10 +30,10 @@ type InterruptFdFactory = fn() -> io::Result<OwnedFd>;
 #[derive(Debug)]
 pub(crate) struct NodeConnection {
     inner: raw::Connection,
-    /// Called before each request that may write, to catch Ctrl-C. It returns a descriptor that
-    /// ends the wait for the reply when it becomes readable.
+    /// If set, this is called before a write request is sent, to start catching Ctrl-C. The
+    /// descriptor that it returns becomes readable on Ctrl-C, which ends the wait for the reply.
     write_interrupter: Option<InterruptFdFactory>,
-    /// The `ssh` process that carries the connection. It and `probe` exist only with `--host`.
+    /// The `ssh` process that carries the connection; `None` without `--host`.
     ssh: Option<SshProcess>,
     probe: Option<SshLivenessProbe>,
 }
@@ -58,8 +58,9 @@ impl NodeConnection {
         Ok(Self { inner, write_interrupter: None, ssh, probe: None })
     }
 
-    /// Starts or pauses liveness probes on a `--host` connection. Probe only while the node accepts
-    /// further requests on this connection.
+    /// Starts or pauses the liveness probes that detect a dead ssh (`--host`) connection. Pause
+    /// them while the node reads no further requests from this connection, because it could not
+    /// answer a probe.
     pub(crate) fn set_probing(&mut self, is_active: bool) {
         if is_active && self.ssh.is_some() && self.probe.is_none() {
             // If the thread can't be started, the request still works, only without probes.
@@ -75,7 +76,8 @@ impl NodeConnection {
         self.inner.into_stream()
     }
 
-    /// Accepts lines of up to 4 GiB, for a daemon that does not split long answers.
+    /// Raises the size limit for a reply line to 4 GiB. This is for daemons that send a large
+    /// answer as one line, instead of splitting it.
     pub(crate) fn accept_long_lines(&mut self) {
         self.inner.accept_long_lines();
     }
@@ -88,8 +90,8 @@ impl NodeConnection {
         }
     }
 
-    /// Defers [`Self::interrupt_by`] until the first request that may write. From then on, the
-    /// descriptor that `interrupter` creates can end a wait, as after Ctrl-C.
+    /// Like [`Self::interrupt_by`], lets Ctrl-C end a wait for a reply instead of killing the
+    /// process. But this takes effect only at the first request that may write.
     pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }
@@ -168,9 +170,11 @@ impl Channel for NodeConnection {
 const START_MAX: Duration = Duration::from_secs(1);
 const START_POLL: Duration = Duration::from_millis(10);
 
-/// Returns the socket to connect to: `path`, or the user's private one that takes its place. If a
-/// named node has no directory yet, its daemon may be starting, so this waits up to [`START_MAX`]
-/// for the socket.
+/// Returns the socket to connect to, normally `path`. If the `--node` is missing from the system's
+/// runtime directory but exists in the user's own, returns the socket there.
+///
+/// If the node has no directory at `path`, its daemon may just be starting. So this first waits up
+/// to [`START_MAX`] for either socket to appear.
 fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
     static FIRST_ATTEMPT: LazyLock<Instant> = LazyLock::new(Instant::now);
     let has_directory = |socket: &Path| socket.parent().is_some_and(Path::exists);

@@ -18,7 +18,8 @@ use crate::term::output::CliOutputStreams;
 #[derive(Debug, Clone)]
 pub(crate) struct NodeConnector {
     pub(crate) globals: Arc<GlobalFlags>,
-    /// Whether Ctrl-C is caught once a write is sent, so that its outcome can be reported.
+    /// Whether to catch Ctrl-C once a write is sent, so that the command can report that the write
+    /// may have been applied.
     pub(crate) guards_writes: bool,
 }
 

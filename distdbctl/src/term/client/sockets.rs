@@ -30,8 +30,9 @@ pub(crate) fn one(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     }
 }
 
-/// Returns the sockets that the flags select, or else the only one in the runtime directory. The
-/// list is never empty.
+/// Returns the sockets of the nodes that the flags select; never an empty list. If they select
+/// none, the runtime directory must have exactly one socket, which is returned. With `--host`, the
+/// single entry is the host's name, not a real path.
 pub(crate) fn several(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     if let Some(host) = &globals.host {
         return Ok(vec![host.into()]); // The socket is chosen there.
@@ -90,8 +91,9 @@ pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
 }
 
-/// Returns an alternative to `socket` if the node named by `--node` is missing from the system's
-/// runtime directory: the path that a daemon of that name would use if this user started it.
+/// Returns where the socket of the `--node` would be if this user ran that daemon privately. This
+/// is the fallback when `socket` is in the system's runtime directory, but the node has no
+/// directory there. Returns `None` in all other cases, and for root or with `--runtime-dir`.
 pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option<PathBuf> {
     let node = node_of(globals, socket).filter(|_| socket.starts_with(SYSTEM))?;
     let is_given = globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty());
@@ -156,8 +158,9 @@ pub(crate) fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     if may_be_own || has_private_daemon() { own } else { Ok(SYSTEM.into()) }
 }
 
-/// Whether this user seems to run their own daemon, because one of distdbd's default directories
-/// exists. If so, never fall back to the system's daemon, which may belong to another cluster.
+/// Whether this user seems to run their own daemon, because one of distdbd's per-user directories
+/// exists. Such a user must not be sent to the system's daemon, which may belong to another
+/// cluster.
 fn has_private_daemon() -> bool {
     let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let in_home = |home: PathBuf| home.join(".local/state/distdb");
@@ -165,16 +168,17 @@ fn has_private_daemon() -> bool {
         variable("DISTDB_DATA_DIR"),
         variable("XDG_STATE_HOME").map(|state| state.join("distdb")),
         variable("HOME").map(in_home),
-        // Also try the account's standard paths: under cron and su, the variables may be missing or
-        // belong to another user.
+        // Also try the default paths for this uid. Under cron and su, the environment variables
+        // above may be missing, or belong to another user.
         User::from_uid(geteuid()).ok().flatten().map(|user| in_home(user.dir)),
         Some(format!("/run/user/{}/distdb", geteuid()).into()),
     ];
     directories.iter().flatten().any(|dir| dir.exists())
 }
 
-/// Chooses the runtime directory. A non-empty `given` has priority. Otherwise, root gets the
-/// system's directory, and other users get one below `of_session`, the value of `XDG_RUNTIME_DIR`.
+/// Chooses the directory that holds the nodes' sockets. `given`, the value of `--runtime-dir`, wins
+/// unless it is empty. Otherwise root gets the system's directory. Other users get one below
+/// `of_session`, the value of `XDG_RUNTIME_DIR`.
 fn runtime_dir_of(
     given: Option<OsString>,
     is_root: bool,

@@ -12,7 +12,8 @@ const WIDTH_MAX: usize = 100;
 /// The minimum line width, which leaves room for a list's texts beside its longest labels.
 const WIDTH_MIN: usize = 40;
 
-/// The widest label of a list that affects the alignment. A wider one is printed above its text.
+/// In a two-column list, such as flags and their descriptions, the widest label that fits in the
+/// left column. A wider label gets a line of its own, above its description.
 const LABEL_MAX: usize = 22;
 
 /// Returns the column in which the texts of a list begin, after their labels.

@@ -30,8 +30,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// nodes to elect a leader, yet is short enough to measure the length of the outage precisely.
 const FAILURE_PAUSE: Duration = Duration::from_millis(5);
 
-/// The timeout for reconnecting a benchmark client. All clients share one thread, so it must be
-/// short. That is enough, because a live node accepts a connection at once.
+/// The timeout for reconnecting a benchmark client. It is short, because connecting blocks the one
+/// thread that runs all clients. A live node accepts a connection at once, so it needs no longer.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The event loop that runs all clients of a benchmark.
@@ -75,7 +75,8 @@ pub(super) struct BenchLimits {
     pub(super) end: Option<Instant>,
     /// How long a client waits for an answer before it moves to the next node.
     pub(super) timeout: Duration,
-    /// The outcome to record for a request that gets no answer: whether it may have been applied.
+    /// Whether a request that got no answer is counted as possibly applied: `Unknown` for a
+    /// benchmark of puts, and `No` for the other operations.
     pub(super) applied: Applied,
 }
 
@@ -210,8 +211,8 @@ impl BenchEngine {
         run: &mut BenchRun<'_>,
     ) -> Result<(), CliError> {
         let client = &mut self.clients[at];
-        // If the client has no request outstanding, this epoll event can only mean that the node
-        // has closed the connection. So drop it.
+        // A node sends nothing unasked. So an epoll event on a connection with no request
+        // outstanding means that the node has closed it. Drop such a connection.
         client.connection.take_if(|connection| connection.unanswered() == 0);
         let Some(connection) = &mut client.connection else { return Ok(()) };
         if !connection.is_sent() && events.contains(EpollFlags::EPOLLOUT) {

@@ -26,8 +26,8 @@ use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts
 
 use checker::CausalChecker;
 
-/// The mix of operations in the causal check, in percent. `GETS` only read a key. `PUTS` read a key
-/// and then overwrite it. The rest read a key and then delete it.
+/// The mix of operations in the causal check, in percent: plain reads (`GETS`), and reads followed
+/// by a put of the same key (`PUTS`). The rest are reads followed by a delete.
 const GETS: usize = 50;
 const PUTS: usize = 42;
 
@@ -116,7 +116,8 @@ struct CausalHistoryEvent {
 enum CausalSessionOperation {
     /// A read, with all the concurrent values that it returned.
     Read(Vec<String>),
-    /// A write that replaces the values in `seen`. A `value` of `None` is a deletion.
+    /// A put of `value`, or a deletion if that is `None`. It replaces the values in `seen`, which
+    /// the client has just read from the key.
     Write { value: Option<String>, seen: Vec<String> },
 }
 

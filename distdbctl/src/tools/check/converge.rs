@@ -19,8 +19,8 @@ use crate::tools::check::writer::{self, RecordedWrite};
 /// How often the nodes' keys are compared while waiting for them to converge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If no node's state hash changes for this long, the check assumes that no other client is
-/// writing.
+/// The convergence check assumes that no outside client is writing once the hash of each node's
+/// data has stayed the same for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn check(run: &CheckRun) -> CheckFindings {
@@ -133,8 +133,8 @@ pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option
 fn comparable(get: &Get) -> Value {
     let mut json = serde_json::to_value(get).expect("strings and numbers serialize");
     if let Some(members) = json.as_object_mut() {
-        // Ignore these fields. They depend on which writes a node has received, so they can differ
-        // even between nodes that agree on the values.
+        // Remove the metadata that depends on which writes a node has received. It can differ even
+        // between nodes that agree on the values.
         for own in ["context", "version", "create_revision"] {
             members.remove(own);
         }

@@ -23,7 +23,8 @@ const FAULT_DURATION_MS: (u64, u64) = (300, 3_000);
 /// The range of the random pause between two faults, in milliseconds.
 const FAULT_PAUSE_MS: (u64, u64) = (200, 800);
 
-/// How often a wait checks whether the run is over, and how often healing is retried.
+/// While a fault or the pause after it lasts, how often to check whether the run is over. Also the
+/// interval between attempts to heal a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long healing a node is retried. A node that has died is skipped at once.
@@ -134,8 +135,9 @@ impl FaultInjector<'_> {
                 Some(())
             }
             InjectedFaultKind::Kill => {
-                // Kill only a minority of the nodes. A node that was killed before, and has been
-                // restarted, is already counted, so it may be killed again.
+                // Over the whole run, kill only a minority of distinct nodes. Killing the same node
+                // again, after it was restarted, does not add to that number, so it is always
+                // allowed.
                 let is_enough = 2 * (self.injected.killed.len() + 1) < self.nodes.len();
                 if !is_enough && !self.injected.has_killed(victim) {
                     return None;

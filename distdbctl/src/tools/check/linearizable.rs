@@ -232,9 +232,9 @@ impl<'a> LinearizabilityClient<'a> {
                 Outcome::Known(Answer { returned, observed, revision })
             }
             CheckRequestOutcome::Refused(error) => {
-                // Forget the last value seen in this key, since it may be outdated. Then back off,
-                // as the node may be unhealthy, unless a compare-and-swap merely found another
-                // value.
+                // Forget the last value seen in this key, since it may be outdated. Then pause,
+                // because the node may be unhealthy. A compare-and-swap that merely failed on that
+                // outdated value needs no pause.
                 if self.seen.remove(key).is_none() || error.exit() != CliExitCode::CONDITION_FAILED
                 {
                     run::pause();

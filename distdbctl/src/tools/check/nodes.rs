@@ -151,9 +151,9 @@ fn classify<R: DeserializeOwned>(
     }
 }
 
-/// Whether a failed request certainly had no effect. The error's `applied` field decides. Without
-/// that field, only a failed condition or a request that was never sent is certain to have had
-/// none.
+/// Whether a failed request certainly had no effect. If the error has an `applied` field, that
+/// gives the answer. Otherwise, only two cases are certain: the request's condition was false, or
+/// the request was never sent.
 fn is_surely_not_applied(error: &CliError) -> bool {
     match (error.applied, error.code) {
         (Some(applied), _) => applied == Applied::No,

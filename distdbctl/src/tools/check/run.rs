@@ -38,8 +38,8 @@ const OPERATIONS_MAX: u64 = 1_000_000;
 /// The default duration of a run with `--faults`, over which its operations are spread.
 const FAULT_RUN_DURATION: Duration = Duration::from_secs(15);
 
-/// The upper limit for the timeout of a check's requests. It is long enough for a leader election,
-/// and for a paused node to resume.
+/// The upper limit for the timeout of each request in a consistency check. It leaves time for a
+/// leader election, or for a briefly paused node to resume.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a cluster may take to recover after healing, as a multiple of `--timeout`.

@@ -30,13 +30,14 @@ pub(crate) enum SshBridgeGreeting {
     Failed(String),
 }
 
-/// How long an unfinished SSH login may be carried over from one connection attempt to the next.
-/// After any connection has hung, no login may take longer than this.
+/// How long an ssh login may go on across several connection attempts, each of which times out
+/// sooner. Once one of the command's ssh connections has hung, this also becomes a hard limit for
+/// every login.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// When a connection is dropped, its `ssh` process is killed if a request has been unanswered for
-/// this long. If the remote machine is gone, `ssh` would linger for many minutes, and keep stderr
-/// open.
+/// An ssh connection counts as hung if, when it is dropped, a request has been unanswered for this
+/// long. Its `ssh` process is then killed. With the remote machine gone, it would otherwise linger
+/// for many minutes, and keep our stderr open.
 const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 
 /// The `ssh` process that carries a `--host` connection.
@@ -47,8 +48,9 @@ pub(super) struct SshProcess {
     /// Since when the node has owed us a response. Sending a line sets this if it is `None`, and
     /// receiving any data clears it.
     unanswered: Option<Instant>,
-    /// How many of the command's ssh connections had hung when this one last received data. If
-    /// another one has hung since, this connection is presumed hung too.
+    /// The command's total count of hung ssh connections, as of the last time that this connection
+    /// received data. If the total has grown since, this connection to the same host is presumed
+    /// hung too.
     hangs: u32,
     /// Whether the connection seemed hung at the last read, because a liveness probe had no answer.
     pub(super) is_suspect: bool,

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::term::error::CliError;
 use crate::term::state_file::StateFile;
 
-/// How long to wait for the file's lock. A process that holds it for longer is suspended, or its
-/// disk hangs.
+/// How long to wait for the lock on the `--session` file. An update is quick, so a process that
+/// holds the lock for longer must be suspended, or stuck on its disk.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The file that `--session` names.

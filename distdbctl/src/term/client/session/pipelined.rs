@@ -9,7 +9,8 @@ use common::ops::request::Request;
 use crate::term::client::session::file::SessionFile;
 use crate::term::error::CliError;
 
-/// A session that is kept in memory, and may be ahead of its file until it is saved.
+/// The in-memory copy of a `--session` file, shared by the sending and receiving threads of a
+/// pipeline. Replies update this copy, and the file catches up when it is saved.
 #[derive(Debug)]
 pub(crate) struct PipelinedSession {
     file: SessionFile,
@@ -30,8 +31,8 @@ impl PipelinedSession {
         Self { file, state }
     }
 
-    /// Adds what the session has seen to `request`, so that the node does not answer with older
-    /// data.
+    /// Adds the session's revision and causal context to `request`, so that the node does not
+    /// answer with older data than the session has already seen.
     pub(crate) fn attach_to(&self, request: &mut Request) {
         self.state().seen.tell(request);
     }

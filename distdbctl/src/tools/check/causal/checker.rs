@@ -29,15 +29,17 @@ type CausalPast = Vec<usize>;
 /// `events`.
 pub(super) struct CausalChecker<'a> {
     names: &'a [String],
-    /// All events, in the order in which they are checked: writes by the time of their invocation,
-    /// and reads by the time of their answer.
+    /// The recorded reads and writes of all clients, sorted by time. A write is placed at the time
+    /// when it was sent, and a read at the time when it was answered. So a read comes after every
+    /// write that it can have seen.
     events: Vec<CausalHistoryEvent>,
     /// For each event, its position among the events of its client, counted from 1.
     numbers: Vec<usize>,
     pasts: Vec<CausalPast>,
     /// For each key and value, the event that wrote that value.
     writers: BTreeMap<(Key, String), usize>,
-    /// The acknowledged writes, by key and then by client.
+    /// The acknowledged writes: `acknowledged[key][client]` lists that client's writes of the key,
+    /// as indexes in `events`.
     acknowledged: BTreeMap<Key, Vec<Vec<usize>>>,
     /// For each write, the later writes that overwrote or deleted its value, all as indexes in
     /// `events`.
@@ -98,8 +100,9 @@ impl<'a> CausalChecker<'a> {
         }
     }
 
-    /// Returns everything that a client has done or observed up to and including its event `at`, as
-    /// a vector clock. This may include unacknowledged writes, which need not have taken effect.
+    /// Returns the causal past of a client just after its event `at`, as a vector clock: its own
+    /// events, and everything that led to the values that it has read. This can include
+    /// unacknowledged writes, which may never have taken effect.
     fn past_after(&self, at: usize) -> CausalPast {
         let event = &self.events[at];
         let mut past = self.pasts[at].clone();
@@ -181,9 +184,9 @@ impl<'a> CausalChecker<'a> {
         Ok(())
     }
 
-    /// Finds a lost write of `key`: one that was acknowledged, but is neither among the writes that
-    /// a read returned (`shown`) nor overwritten. With `past`, it considers only the writes that
-    /// happened before the read.
+    /// Finds a lost write of `key`: one that was acknowledged, but that a read did not return,
+    /// although nothing replaced it. `shown` has the writes that the read returned. If `past`, the
+    /// reader's vector clock, is given, only the writes that it covers are considered.
     fn missing(
         &self,
         key: &Key,
@@ -192,9 +195,9 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // With `past`, only each client's latest acknowledged write of the key needs checking.
-            // The client read the key just before that write, and its earlier writes were checked
-            // against that read.
+            // If the reader's vector clock `past` is given, check only each client's latest write
+            // of the key within it. That suffices: the client read the key just before that write,
+            // and the check of that read has covered its earlier writes.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
@@ -204,16 +207,16 @@ impl<'a> CausalChecker<'a> {
         due.find(|write| !self.is_accounted(*write, shown))
     }
 
-    /// Returns the position of the event `at` among its client's events, counted from 1. Returns
-    /// `usize::MAX` if the checker has not reached the event yet, so that no vector clock includes
-    /// it.
+    /// Returns the sequence number of the event `at` within its client, from 1, for comparison with
+    /// a vector clock. An event that the checker has not processed yet gets `usize::MAX`, which is
+    /// later than any clock.
     fn number_of(&self, at: usize) -> usize {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Whether a read that returned the writes in `shown` is consistent with `write` having
-    /// happened. It is if `write` is in `shown`, is a deletion, or was replaced by a write for
-    /// which this holds in turn.
+    /// Whether `write` is accounted for by a read that returned the writes in `shown`, and so is
+    /// not lost. Follows the chains of overwrites from `write` on, including `write` itself. One of
+    /// them must reach a write in `shown`, or a deletion.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let mut open = vec![write];
         let mut met = BTreeSet::new();
