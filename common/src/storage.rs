@@ -73,8 +73,9 @@ pub trait Disk {
     /// The free bytes on the disk.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// Removes a file, but not durably. After a crash it may reappear, and so may files that were
-    /// removed after it. So recovery can conclude nothing from a missing file.
+    /// Removes a file, but not durably. After a crash, any of the removed files may reappear,
+    /// regardless of the order of removal. So recovery must not infer from one missing file that
+    /// others are gone.
     fn remove(&mut self, file: &str) -> io::Result<()>;
 
     /// Removes the snapshots of `kind` whose mark, the log position that they cover, is below
@@ -87,7 +88,7 @@ pub trait Disk {
 
 /// Durable storage for records of the type `R`.
 pub trait Save<R> {
-    /// Makes the records of a commit durable, in order.
+    /// Writes `records` to storage in order, and makes them durable.
     ///
     /// # Errors
     ///
@@ -127,7 +128,8 @@ impl StorageError {
     }
 }
 
-/// Why stored bytes can't be used. [`Self::at`] adds the file and the offset.
+/// Why stored bytes can't be used, without saying where they are. [`Self::at`] turns this into an
+/// error that names the file and the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StorageCorruption {
     /// The bytes belong to another node, or were written by a later release.
@@ -156,23 +158,26 @@ pub use MAINTENANCE_BYTES as UPKEEP_BYTES;
 pub enum FreeSpace {
     /// There is enough space for any write.
     Free,
-    /// The disk is full. Of the log space that was reserved in advance, this many bytes are left
-    /// for writes that can't be refused. Raft's votes have separate reserved space.
+    /// The disk is full, and only an emergency reserve of preallocated log space remains. The
+    /// number is the bytes left in it, for writes that must not be refused. Raft's votes have a
+    /// separate reserve.
     Reserve(u64),
     /// Space is low, so only writes that add no data, such as deletes, are allowed. The remaining
     /// space is kept for the next snapshots, without which the log could never be truncated.
     Tight,
 }
 
-/// How much of the log space that is reserved for a full disk is withheld from clients.
+/// The bytes of a full disk's emergency reserve that are kept for maintenance, and that clients'
+/// writes can't use.
 ///
-/// The outcomes of writes, even failed ones, are stored to answer retries. This space is for the
-/// log entries that expire them. Without it, failed attempts to free space could block the cluster
-/// forever.
+/// Every write, even a failed one, may leave a stored outcome for retries, and expiring those
+/// outcomes takes a log entry. If clients could use up the reserve, that entry would never fit, and
+/// the cluster could stay blocked forever.
 pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
-// The space reserved for a full disk is half a WAL segment, less a header and the space for Raft's
-// votes. Even with the smallest segments, `MAINTENANCE_BYTES` must leave some for clients.
+// Check that clients still get a share of a full disk's emergency reserve after `MAINTENANCE_BYTES`
+// is set aside, even with the smallest WAL segments. The reserve is half a segment, less a header
+// and the space for Raft's votes.
 const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
 impl FreeSpace {

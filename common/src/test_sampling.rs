@@ -5,7 +5,8 @@ use proptest::test_runner::Config;
 
 const PARTS: u32 = 10;
 
-/// The seeds to run now, for a test whose full run has the seeds 1 to `count`.
+/// Returns the seeds that a randomized test should run. That is 1 to `count`, or every tenth of
+/// them if the variable `TEST_PART` is a number. `TEST_SEEDS=N` overrides both, and selects 1 to N.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {
     let requested = number("TEST_SEEDS");
     let part = number("TEST_PART").filter(|_| requested.is_none());

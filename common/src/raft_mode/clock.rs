@@ -17,9 +17,9 @@ use crate::config::Config;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// A node that leads or has unapplied entries counts as stalled after this long without progress,
-/// and leases stop aging. Shorter delays are ignored, so that leases end on time even with slow
-/// disks.
+/// A node counts as stalled after this long without progress, if it is the leader or has entries to
+/// apply. Leases don't age during a stall. Shorter delays are ignored, so that slow disks don't
+/// make leases end late.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// A node counts as stalled only after this many heartbeat intervals without progress. An idle
@@ -30,7 +30,7 @@ const STALL_HEARTBEATS_MIN: u32 = 3;
 /// time*: monotonic time minus the periods in which this node was stalled.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogClock {
-    /// The time of the current step.
+    /// The monotonic time of the event that the node is handling.
     pub(super) now: Time,
     /// The last reading of the wall clock: its monotonic time, and its value in Unix milliseconds.
     wall: Option<(Time, u64)>,
@@ -40,17 +40,20 @@ pub(super) struct LogClock {
     /// The start of a possible stall: since when this node has been waiting for progress. `None` if
     /// it neither leads nor has unapplied entries, or if it has just made progress.
     waiting_since: Option<Time>,
-    /// The base of a leader's timestamps: this node's `running_time` when it was elected, and the
-    /// log timestamp in milliseconds from which it continues.
+    /// The point from which a leader computes the timestamps of its log entries. The pair has the
+    /// time of its election (monotonic, without this node's stalls), and the timestamp at that
+    /// moment, in milliseconds.
     leadership_start: (Time, u64),
-    /// This node's last contact with a Raft leader (which may be itself): the monotonic time, the
-    /// same moment without this node's stalls, and the leader's term.
+    /// When this node last heard from a Raft leader, or was the leader itself. The fields are:
+    /// - the monotonic time;
+    /// - that time minus all periods in which this node was stalled;
+    /// - the leader's term.
     contact: Option<(Time, Time, u64)>,
     /// When this node last applied a log entry with a timestamp, or installed a snapshot. Measured
     /// in monotonic time without this node's stalls.
     stamped_at: Time,
-    /// For how long the cluster is known to have had a leader since this node last applied a
-    /// timestamped entry. This node's stalls are not counted.
+    /// The time since this node last applied a timestamped log entry, counting only the periods in
+    /// which it was in contact with a leader and was not stalled.
     led_duration: Duration,
 }
 
@@ -86,8 +89,8 @@ impl LogClock {
         self.running_time_at(self.now)
     }
 
-    /// Subtracts the total time that this node has been stalled from the monotonic time `at`. If
-    /// `at` is in the past, later stalls are subtracted too, so the result may be too low.
+    /// Converts the monotonic time `at` to a clock that stands still while this node is stalled.
+    /// The result may be too low for a past `at`, because the stalls after `at` are subtracted too.
     fn running_time_at(&self, at: Time) -> Time {
         Time(at.0.saturating_sub(self.stalled))
     }
@@ -97,13 +100,14 @@ impl LogClock {
         self.led_duration = Duration::ZERO;
     }
 
-    /// Records a contact with the leader of `term`. If the gap since the previous contact was an
-    /// outage (a period without a leader), returns its length, without this node's stalls.
+    /// Records that this node has heard from the leader of `term`. If the cluster seems to have had
+    /// no leader since the previous contact, returns the length of that outage, minus this node's
+    /// stalls.
     ///
-    /// A gap of up to two heartbeat intervals, as in a leadership transfer, is never an outage. A
-    /// longer gap is an outage in two cases:
+    /// The gap between the two contacts is an outage if it exceeds two heartbeat intervals (a
+    /// leadership transfer is quicker), and one of these holds:
     /// - The term has changed.
-    /// - The gap exceeds the election timeout. The term may be unchanged then, because a node that
+    /// - The gap exceeds the election timeout. An unchanged term proves nothing then: a node that
     ///   was frozen can receive old heartbeats of a leader that is gone.
     pub(super) fn on_contact(&mut self, at: Time, term: u64, config: &Config) -> Option<Duration> {
         let (before, running_before, term_before) = self.contact.unwrap_or_default();
@@ -121,16 +125,17 @@ impl LogClock {
         self.contact.is_some_and(|(.., contact_term)| contact_term == term)
     }
 
-    /// Estimates how many milliseconds the leader's clock for log timestamps has advanced since the
-    /// last applied entry. That clock stops while the leader is stalled, so the estimate is too
-    /// high after a stall that this node has not seen.
+    /// Estimates the milliseconds since the last applied log entry, on the clock by which the
+    /// leader timestamps entries. The estimate is too high if the leader has stalled unnoticed,
+    /// because a stall stops that clock.
     pub(super) fn led_ms(&self) -> u64 {
         millis(self.led_duration)
     }
 
-    /// Makes a new leader continue the timestamps of log entries from `log_ms`, their last known
-    /// value. The time without a leader is skipped, so an election may prolong a lease but never
-    /// ends one early (T1).
+    /// Called when this node is elected. Its log entries' timestamps will count on from `log_ms`,
+    /// where the previous leader left off. Leases expire by these timestamps, so they don't age
+    /// while there is no leader. An election may thus prolong a lease, but never ends one early
+    /// (T1).
     pub(super) fn begin_leadership(&mut self, now: Time, log_ms: u64) {
         self.leadership_start = (self.running_time_at(now), log_ms);
     }
@@ -140,8 +145,9 @@ impl LogClock {
         unix_ms.saturating_add(millis(self.now.since(read_at)))
     }
 
-    /// The timestamp for a new log entry. It has the wall clock, and the time by which leases
-    /// expire, which stands still while the leader is stalled or there is none.
+    /// Returns the timestamp for a new log entry, which has two times. `unix_ms` is the wall clock.
+    /// `log_ms` decides when leases expire, and advances only while the cluster has a working
+    /// leader.
     pub(super) fn stamp(&self) -> Stamp {
         let (since, log_ms) = self.leadership_start;
         let log_ms = log_ms.saturating_add(millis(self.running_time().since(since)));

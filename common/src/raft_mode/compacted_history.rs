@@ -23,8 +23,8 @@ const AGE_MAX: Duration = Duration::from_mins(5);
 /// before it resumes a watch.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The most compactions whose removed history is kept in memory for running watches and lists. Each
-/// needs a clone of the state, which pins memory.
+/// After a compaction, running watches and lists go on reading the removed history from a clone of
+/// the state. This is the most such clones that are kept, since each pins memory.
 const COMPACTIONS_MAX: usize = 1_024;
 
 /// History that was compacted, but is kept in memory for the watches and paginated lists that still
@@ -34,11 +34,12 @@ const COMPACTIONS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct HistoryRetention {
     all: VecDeque<RetainedHistory>,
-    /// The total bytes of compacted history that the replicated state has freed. The growth of this
-    /// counter shows how much memory an older clone of the state keeps alive.
+    /// A running total of the bytes of compacted history that the live state has freed. An older
+    /// clone of the state still holds what was freed after it was made, so the growth of this total
+    /// shows how much memory the clone costs.
     swept_bytes: u64,
-    /// When this node last had an open watch whose client may pause, and resume at an earlier
-    /// revision.
+    /// When this node last had an open `watch_range` request. Its client may pause by closing the
+    /// watch and reopening it soon after, so compacted history is kept a while longer.
     watched_at: Option<Time>,
     /// When a watch last needed any of the compacted history that is kept in memory.
     needed_at: Time,
@@ -46,7 +47,8 @@ pub(super) struct HistoryRetention {
 
 #[derive(Debug)]
 struct RetainedHistory {
-    /// The revisions that one compaction removed. They are still readable in the clone `state`.
+    /// The revisions that one compaction removed from the history. Running watches and lists can
+    /// still read them in `state`, a copy of the state that is kept for them.
     revisions: Range<u64>,
     state: State,
     since: Time,
@@ -75,8 +77,9 @@ impl HistoryRetention {
         self.swept_bytes += bytes;
     }
 
-    /// Records that a watch is open whose client may discard events and request them again later.
-    /// Compacted history is then kept for a while, even after all its events were sent.
+    /// Records that a watch is open whose client may pause and then ask for recent events again.
+    /// Compacted history is then kept a while longer, even if all its events were sent. `is_needed`
+    /// tells whether a watch has yet to read any of the given revisions.
     pub(super) fn on_watched(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
         self.watched_at = Some(now);
         let ends = self.all.front().zip(self.all.back());
@@ -94,9 +97,12 @@ impl HistoryRetention {
         found.revisions.contains(&revision).then_some(&found.state)
     }
 
-    /// Drops the clones of the state that keep compacted history readable, the oldest first. Stops
-    /// at the first clone that a watch or list needs and that is within the limits. A clone may
-    /// keep alive its own history, plus `extra_bytes` of later changes.
+    /// Frees the compacted history that was kept for running watches and lists, the oldest first.
+    /// Stops at the first part that a reader may still need, unless that part is over a limit on
+    /// age, count or memory.
+    ///
+    /// Each part is a clone of the state. Its memory limit is the size of its history plus
+    /// `extra_bytes`.
     pub(super) fn release(
         &mut self,
         now: Time,
@@ -117,8 +123,9 @@ impl HistoryRetention {
             {
                 break;
             }
-            // If the live state has freed no history since this clone was made, they still share
-            // it, so the clone is cheap to drop here. Otherwise a background job drops it.
+            // Drop this clone of the state in the background if that may free much memory. If
+            // `bytes` is 0, the live state still shares all of the clone's history, so dropping it
+            // here is cheap.
             garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
         }
         if !garbage.is_empty() {

@@ -53,8 +53,8 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
 
-/// The state that a node needs to serve requests as the leader. Some of it outlasts the term,
-/// because the next leader may still commit this node's proposals.
+/// Everything that a node tracks to serve requests as the Raft leader. Its pending proposals are
+/// kept after it steps down, because the next leader may still commit them.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     admission: WriteAdmission,
@@ -72,8 +72,8 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    /// Returns the context on which the leader's operations are called. It borrows this state and
-    /// the arguments while one event is handled.
+    /// Bundles the leader's state with the other parts of the node that are needed to handle one
+    /// event. The leader's operations are methods of the returned value.
     pub(super) fn step_context<'a>(
         &'a mut self,
         replica: &'a mut Replica,
@@ -105,8 +105,10 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether the leader has work to do right now: deciding a waiting change of the voters, asking
-    /// the voters when leases were last renewed, or expiring leases.
+    /// Whether the leader has one of these things to do right now:
+    /// - approve or reject a pending membership change;
+    /// - ask the voters when leases were last renewed;
+    /// - expire leases.
     pub(super) fn has_work(&self, now: Time, replica: &Replica) -> bool {
         self.trials.first_ended(now, replica.raft()).is_some() || self.leases.has_work(replica)
     }
@@ -123,9 +125,11 @@ impl Leadership {
     }
 }
 
-/// Whether a leader delays at least some new writes. It does so during a leadership transfer (R27),
-/// before it stops, while its disk lags, or while unapplied `keep_value` writes have too many
-/// stored bytes to copy.
+/// Whether the leader is delaying at least some new writes instead of proposing them.
+///
+/// It delays all writes during a leadership transfer (R27), before it shuts down, and while its
+/// disk lags. It delays writes that copy a key's stored value (`keep_value`) while too many bytes
+/// are waiting to be copied.
 pub(super) fn holds_writes(replica: &Replica) -> bool {
     replica.has_copy_backlog() || holds_all_writes(replica.raft())
 }
@@ -136,7 +140,8 @@ pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
 
-/// The leader's operations, with the parts of `RaftMode` that they borrow during one step.
+/// The Raft leader's state, with the other parts of the node that it borrows to handle one event.
+/// Its methods are the leader's operations.
 pub(super) struct LeaderStepContext<'a> {
     parts: &'a mut Leadership,
     replica: &'a mut Replica,
@@ -253,7 +258,8 @@ impl LeaderStepContext<'_> {
         self.respond(requester, answered, SendTiming::Now);
     }
 
-    /// Resends unanswered lease polls, and proposes the next due maintenance, such as a compaction.
+    /// Does the leader's periodic work. Resends its unanswered messages to the voters about lease
+    /// renewals, and proposes a maintenance entry, such as a compaction, if one is due.
     pub(super) fn maintain(&mut self) {
         self.parts.leases.repeat(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
@@ -262,8 +268,9 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes a lease renewal again if its log entry is still unapplied after half of the TTL.
-    /// Otherwise the lease could expire while its client waits for the answer.
+    /// Proposes a second copy of each lease renewal that has waited in the log, unapplied, for half
+    /// of the TTL. The client sends no new renewal until it has an answer, so the lease could
+    /// otherwise expire.
     pub(super) fn repeat_renewals(&mut self) {
         let Self { parts, replica, effects, .. } = self;
         let has_space = |command: &Bytes| {
@@ -283,15 +290,17 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Maintains the leases whose renewals are kept only in memory: exchanges renewal times with
-    /// the voters, and proposes a log entry that ends the expired leases.
+    /// Does the leader's work for the leases whose renewals bypass the Raft log. Replicates new
+    /// renewals to the voters' memory, collects earlier ones after an election, and proposes a log
+    /// entry that ends the expired leases.
     pub(super) fn maintain_leases(&mut self) {
         self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        // The entry that lists the expired leases may not fit on a full disk. The short `LogLeases`
-        // entry makes all leases expire by log timestamps instead. But renewals then need log
-        // entries, which a full disk refuses. So use it only if all have expired.
+        // The disk is too full for the entry that lists the expired leases. Fall back to the tiny
+        // `LogLeases` entry, which makes every lease expire by the log's timestamps. Do so only if
+        // all leases have expired: a live lease would from then on need a log entry for each
+        // renewal, which a full disk refuses.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
@@ -341,8 +350,9 @@ impl LeaderStepContext<'_> {
         self.pass_back_outdated(id, when);
     }
 
-    /// Handles this node's pending proposals up to `last`, after it has installed a snapshot
-    /// instead of applying those entries. Their outcomes are therefore unknown.
+    /// Called after this node has installed a snapshot that ends at the entry `last`. The snapshot
+    /// does not show what became of this node's proposals up to there, so they are treated as lost,
+    /// with an unknown outcome.
     pub(super) fn on_skipped(&mut self, last: EntryId) {
         while let Some((_, PendingProposal { requester, .. })) =
             self.parts.proposals.take_up_to(last.index)
@@ -390,8 +400,8 @@ impl LeaderStepContext<'_> {
         self.await_successor();
     }
 
-    /// Answers the delayed writes and the waiting changes of the voters with `NotLeader`, so that
-    /// they are sent again to the next leader.
+    /// Called when this node stops leading. Answers `NotLeader` to the writes and membership
+    /// changes that it has not proposed yet, so that they are sent to the next leader.
     pub(super) fn await_successor(&mut self) {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
@@ -409,8 +419,10 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Fails the requests for a leadership transfer that has timed out. Then, if this leader
-    /// accepts writes again, resumes the writes that it had delayed, and returns `true`.
+    /// Cleans up if this node still leads and no leadership transfer is running. Requests that
+    /// waited for a transfer fail with a timeout. Writes that were delayed are resumed, unless
+    /// there is still a reason to delay them. Returns `true` if it got as far as resuming the
+    /// writes.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {
@@ -482,18 +494,19 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Decides each waiting change of the voters whose trial has succeeded or timed out. A trial is
-    /// an empty entry that a majority of the new voters must store first.
+    /// Resumes the membership changes whose test of the new voters has succeeded or timed out. The
+    /// test is that a majority of the new voters stores an empty log entry.
     pub(super) fn end_trials(&mut self, now: Time) {
         while let Some(trial) = self.parts.trials.take_ended(now, self.replica.raft()) {
             self.lead(now, trial.requester, trial.request, Some(trial.entry));
         }
     }
 
-    /// Plans and executes an administrative request, such as a membership change.
+    /// Validates and executes an administrative request, such as a membership change.
     ///
-    /// Before the voters change, the leader may append an empty entry to test that the new voters
-    /// can store it. `trial` is the index of that entry, once the test has ended.
+    /// A change of the voters may take two calls. In the first, `trial` is `None`, and an empty log
+    /// entry is appended to test that the new voters can store it. In the second, `trial` is that
+    /// entry's index.
     fn lead(
         &mut self,
         now: Time,
@@ -569,8 +582,8 @@ impl LeaderStepContext<'_> {
         self.parts.admission.check(self.replica, command, self.parts.handover.held_bytes())
     }
 
-    /// Appends a command to the log, and counts it against the leader's limits. This node must
-    /// lead.
+    /// Appends a command to the Raft log, and updates the counters by which the leader admits or
+    /// delays later writes. This node must be the leader.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let index = self.append(command.clone(), requester);
         self.parts.admission.on_proposed(index, &command);

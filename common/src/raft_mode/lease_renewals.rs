@@ -10,12 +10,12 @@ use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
 use crate::time::{Time, millis};
 
-/// When each lease was last renewed, as far as this node knows. It covers the leases whose renewals
-/// are not written to the log. The times are monotonic, without this node's stalls.
+/// This node's record of when each lease was last renewed, for the leases whose renewals bypass the
+/// Raft log. The times are monotonic, minus the periods in which this node was stalled.
 ///
 /// Invariants:
-/// - A lease's recorded renewal is never older than one that this node has acknowledged or applied,
-///   even before a restart.
+/// - A lease's time is at least as late as every renewal of it that this node has acknowledged or
+///   applied. That includes renewals from before a restart.
 /// - `renewed` has only leases that exist in the state.
 #[derive(Debug, Default)]
 pub(super) struct LeaseRenewalTimes {
@@ -26,8 +26,9 @@ pub(super) struct LeaseRenewalTimes {
 }
 
 impl LeaseRenewalTimes {
-    /// The first call after a restart counts all leases as just renewed. Renewals are kept only in
-    /// memory, so this node may have acknowledged one and lost it. Spec: Restart.
+    /// Called before each event. The first call after a restart counts all leases as renewed `now`.
+    /// This is the safe assumption, because the restart has erased the renewals that this node had
+    /// acknowledged. Spec: Restart.
     pub(super) fn begin_step(&mut self, now: Time) {
         self.all_renewed.get_or_insert(now);
     }
@@ -49,9 +50,9 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// Updates the renewal times of the leases that the applied command has changed. A lease that
-    /// is renewed in memory counts as just renewed; any other is removed. So nothing is lost if
-    /// this node ignored a renewal that arrived before the lease's grant.
+    /// Called after a command is applied. Each lease that it granted or changed counts as renewed
+    /// `now`. That also covers a renewal that this node ignored because it arrived before the
+    /// grant. A lease that has ended, or is renewed through the log, is forgotten instead.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {
             if leases.unlogged(lease).is_some() {
@@ -67,10 +68,12 @@ impl LeaseRenewalTimes {
         now.since(self.renewed.get(&lease).copied().or(self.all_renewed).unwrap_or(now))
     }
 
-    /// Handles the leader's request to record lease renewals (`Remember`) or to report them
-    /// (`Recall`). For `Recall`, returns the milliseconds since each lease's last renewal; for
-    /// `Remember`, an empty list. Returns `None` if this node must not answer. Spec: Remember,
-    /// Recall.
+    /// Answers a leader's message about lease renewals. Returns `None` if this node must not
+    /// answer.
+    /// - `Remember`: records the listed leases as just renewed, and returns an empty list.
+    /// - `Recall`: returns the milliseconds since each listed lease was last renewed.
+    ///
+    /// Spec: Remember, Recall.
     pub(super) fn on_poll(
         &mut self,
         now: Time,
@@ -92,8 +95,8 @@ impl LeaseRenewalTimes {
                 Some(Vec::new())
             }
             LeaseQuestion::Recall { applied } => {
-                // A lease that this node does not know is reported as just renewed. So a lagging
-                // node must not answer, or each election would prolong the leases that it lacks.
+                // Don't answer if this node lags and lacks some of the leases. It would have to
+                // report those as just renewed, so every election would prolong them.
                 let knows = raft.applied_index() >= applied.0 || poll.leases.iter().all(is_known);
                 let age = |lease: &LeaseId| {
                     if is_known(lease) { millis(self.age(now, *lease)) } else { 0 }

@@ -14,7 +14,8 @@ pub(crate) struct RaftModeLogReplay {
     replica: Replica,
     log: raft::RaftLogReplay,
     bootstraps: bool,
-    /// Whether entries stay in memory after they are applied.
+    /// Whether the replayed log entries stay in memory after they are applied. If not, each is
+    /// dropped at once, so that a restart needs no more memory than a running node.
     keeps_log: bool,
 }
 

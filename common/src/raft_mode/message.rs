@@ -23,7 +23,8 @@ use crate::term::{Index, Term};
 /// The maximum length of the reason in a `JoinRefused` message.
 const REASON_BYTES_MAX: usize = 1_024;
 
-/// The most leases in one poll, so that it fits into a short frame and is handled in about 1 ms.
+/// The most leases in one `LeasePoll` message. The limit keeps the message small, so that a voter
+/// handles it in about 1 ms.
 pub(super) const POLLED_LEASES_MAX: usize = 2_048;
 
 /// A message between two nodes in raft mode. Variants are encoded by position, so add new ones only
@@ -37,8 +38,10 @@ pub enum Message {
         /// The sender's number for this request, which the answer repeats.
         ask: u64,
         /// The term in which the sender believes the receiver to be the leader. If that is wrong,
-        /// the receiver answers `NotLeader`. For an [`Ask::Read`], this also counts as the sender's
-        /// acknowledgement of the leader, which a linearizable read needs.
+        /// the receiver answers `NotLeader`.
+        ///
+        /// For an [`Ask::Read`], the term also shows that the sender still follows this leader. So
+        /// the sender counts toward the majority that must confirm a linearizable read.
         term: Term,
         what: Ask,
     },
@@ -52,11 +55,13 @@ pub enum Message {
     Join(Newcomer),
     /// The leader refuses a join request that the receiver has forwarded.
     JoinRefused(Box<Newcomer>, Refusal),
-    /// A lagging node asks the leader whether its client's queued request `token` for the lock
-    /// `name` was granted or has ended. Needs cluster version 3.
+    /// Asks the leader whether the waiting request for the lock `name` with the fencing token
+    /// `token` was granted or has ended. A node sends this when it lags, and so would learn that
+    /// late from the log. Needs cluster version 3.
     AskClaim { name: Key, token: u64 },
-    /// The answer to `AskClaim`: as of `revision`, the lock request `token` was granted, or has
-    /// ended without the lock. Nothing is sent while the request is still queued.
+    /// The leader tells a lagging node, in answer to `AskClaim`, that the lock request with the
+    /// fencing token `token` no longer waits. As of `revision`, it has either got the lock
+    /// (`is_granted`) or ended without it. A request that still waits gets no answer.
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
     /// The leader asks a voter to keep lease renewals in memory, or to report the ones it has kept.
     /// Needs cluster version 3.
@@ -64,8 +69,9 @@ pub enum Message {
     /// A voter's answer to a `LeasePoll`. If the leader asked for renewal times, `ages_ms` has the
     /// time since each lease was last renewed; otherwise it is empty.
     LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
-    /// Lists the agents that are connected to the sender. Each is identified by the index of the
-    /// log entry that enrolled it. Sent to every peer that supports cluster version 4.
+    /// Lists the agents (enrolled nodes that are not members) that are connected to the sender.
+    /// Each is identified by the index of the log entry that enrolled it. Sent to every peer that
+    /// supports cluster version 4.
     #[doc(hidden)]
     ConnectedAgents(BTreeSet<u64>),
     /// Asks the leader to enrol an agent under a name that another agent has. The old agent is
@@ -90,8 +96,9 @@ pub struct LeasePoll {
 pub enum LeaseQuestion {
     /// The voter should record the leases as just renewed.
     Remember,
-    /// The voter should report how long ago each listed lease was renewed. A voter that has applied
-    /// the log up to `applied` has seen the grants of all these leases.
+    /// The voter should report how long ago each listed lease was renewed. `applied` is the
+    /// leader's applied index. A voter that is behind it, and lacks one of the leases, does not
+    /// answer.
     Recall { applied: Index },
 }
 
@@ -122,8 +129,9 @@ pub enum Ask {
     Read,
     /// Execute an administrative request, such as a membership change.
     Lead(Box<Request>),
-    /// Append `command` to the log, but only if the leader's access rules have the digest `rules`.
-    /// This shows that the sender checked the write against current rules. Needs cluster version 3.
+    /// Append `command` to the log, but only if the leader's access rules have the hash `rules`.
+    /// The sender authorized the write under the rules with that hash, which may be outdated. Needs
+    /// cluster version 3.
     ProposeUnder { rules: u64, command: Bytes },
     /// Report the read index for a linearizable read, and the remaining TTLs of these leases. Needs
     /// cluster version 3.
@@ -195,7 +203,8 @@ impl From<raft::message::Message> for Message {
 }
 
 impl Message {
-    /// Returns false if the message's term is implausibly far ahead of the receiver's `term`.
+    /// Returns false if the message's term is so far ahead of the receiver's `term` that only a
+    /// faulty peer can have sent it.
     pub fn is_believable(&self, term: Term) -> bool {
         match self {
             Self::Raft(message) => message.is_believable(term),

@@ -5,16 +5,17 @@ use crate::ops::reply::{Header, List};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 
-/// How raft mode returns the result of a successful request: as a finished reply, or as a
-/// [`RaftReplyPart`] from which the caller builds the reply. A failure is always a finished reply.
+/// Whether the Raft layer builds the whole reply to a request (`Reply`), or only a
+/// [`RaftReplyPart`] that its caller completes (`Partial`). A failed request always gets a whole
+/// reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FullOrPartialReply {
     Reply,
     Partial,
 }
 
-/// Raft mode's contribution to a reply that its caller finishes, such as the raft-mode keys of a
-/// list that spans several replication modes.
+/// The Raft layer's share of a reply, which its caller completes. For example, a list may span keys
+/// in several replication modes, and this part then has those that Raft replicates.
 #[derive(Debug)]
 pub(crate) struct RaftReplyPart {
     pub(crate) request: RequestId,

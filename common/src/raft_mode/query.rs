@@ -16,8 +16,8 @@ use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::state_reads::look_up;
 
-/// A read of the state: a client's own read, or the read that builds the reply to a change of modes
-/// or access rules.
+/// A read of this node's replicated state. Most come from clients. The others are internal: after a
+/// write has changed the replication modes or access rules, they read the new ones for its reply.
 #[derive(Debug)]
 pub(super) enum StateQuery {
     /// A client's read request.
@@ -25,12 +25,13 @@ pub(super) enum StateQuery {
     /// A client's request to show or list leases, with each lease's remaining milliseconds as
     /// reported by the leader.
     Timed(Request, Vec<(LeaseId, u64)>),
-    /// Builds the reply to a change of a prefix's replication mode, once the change that began at
-    /// this log index has succeeded or failed. `None` is for a repeated request, which need not
-    /// wait.
+    /// Reads the replication mode of each key prefix, for the reply to a request that changes a
+    /// mode. With `Some(index)`, it first waits until the change that began at that log index has
+    /// succeeded or failed. `None` is for a retried request, which need not wait.
     ModesSet(Option<u64>),
-    /// Builds the reply to a `mode_set` request that was applied at this revision: the replication
-    /// mode of each prefix.
+    /// Reads the replication mode of each key prefix, for the reply to a `mode_set` request. The
+    /// number is the revision at which that request was applied, which is needed to look up whether
+    /// it changed anything.
     ModeSetAt(u64),
     /// Builds the reply to a change of the access rules, which lists the new rules.
     RulesSet,
@@ -113,8 +114,8 @@ fn with_lease_times(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
     reply
 }
 
-/// Fails if a client has seen a later revision than the cluster has. The replica must be up to
-/// date.
+/// Fails if `seen`, a revision that a client has seen, is later than the cluster's revision. Call
+/// this only when `replica` has caught up with the leader, or mere lag would cause the failure.
 pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure> {
     let latest = replica.state().revision;
     if seen <= latest {
@@ -127,8 +128,9 @@ pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure>
     Err(Failure::bad_request(message).with_hint("start a new session or watch"))
 }
 
-/// Checks the result of the change of a prefix's replication mode that began at the log `index`.
-/// Fails if the change was refused or timed out, or if a later change has overwritten its result.
+/// Checks that a change of a key prefix's replication mode has not failed. `index` is the log index
+/// at which the change began; with `None`, nothing is checked. Only the latest change's result is
+/// stored, so this also fails, with an unknown outcome, if another change has begun since.
 fn check_changed(replica: &Replica, index: Option<u64>) -> Result<(), Failure> {
     let Some(index) = index else { return Ok(()) };
     let Some(change) = replica.state().modes.change().filter(|change| change.index == index) else {

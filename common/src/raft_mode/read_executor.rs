@@ -34,8 +34,8 @@ const RUNNING_MAX: usize = 4;
 /// memory.
 const WAITING_MAX: usize = 1_024;
 
-/// How many reads are assumed to share the work budget of one event loop iteration. A read that
-/// costs more than its share runs as a background job.
+/// A read runs on the event loop only if its cost is at most the work budget of one loop iteration,
+/// divided by this number. A more expensive read runs as a background job.
 const READS_PER_STEP: u64 = 5;
 
 /// A read's outcome. A sorted scan also returns its sorted rows, which are cached for its next
@@ -47,8 +47,9 @@ pub(super) struct ReadExecutor {
     waiting: VecDeque<(ReadRecipient, Request, State)>,
     running: Vec<RunningRead>,
     pages: PaginationCache,
-    /// The results of reads that are not finished replies yet. The caller of raft mode collects
-    /// them after each event, and builds the replies.
+    /// Read results that are only part of a reply, such as the Raft keys of a list that spans
+    /// several replication modes. The caller collects them after each event, and completes the
+    /// replies.
     partial_replies: Vec<RaftReplyPart>,
 }
 
@@ -138,9 +139,9 @@ impl ReadExecutor {
         self.pages.expire(replica.now(), replica.jobs());
     }
 
-    /// Records that a reply was truncated, so that its revision stays readable for the client's
-    /// request for the next page. `rest` is that revision, and whether the truncated page was
-    /// empty.
+    /// Records that a page of a list was cut short, so that the client will ask for the next one.
+    /// The list's revision then stays readable for a while, even if it is compacted. `rest` has
+    /// that revision, and whether the page was empty.
     pub(super) fn expect_rest(&mut self, now: Time, rest: (u64, bool)) {
         self.pages.expect(now, rest);
     }

@@ -43,7 +43,8 @@ pub(crate) fn refused(why: Refused) -> Failure {
     match why {
         Refused::HasKeys => has_keys("the cluster"),
         Refused::OtherMode(mode) => {
-            // This node routed the request by an outdated mode table, so the client should retry.
+            // The key's replication mode changed after this node had routed the request to Raft. A
+            // retry will be routed by the new mode.
             let message = format!("the key has just changed to {} mode", mode.as_str());
             Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
         }

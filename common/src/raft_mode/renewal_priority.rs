@@ -11,16 +11,17 @@ use crate::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
 /// decoded. A renewal holds little more than the names of a user and a node.
 pub(super) const RENEWAL_BYTES_MAX: usize = 1_024;
 
-/// By how many bytes lease renewals may exceed the leader's limits on unsynced and unapplied log
-/// entries. It is two maximal entries, because the last ordinary write may already have exceeded
-/// the limits by one.
+/// Lease renewals are still accepted when the leader's backlog of unsynced or unapplied entries is
+/// up to this many bytes over its limit. The last ordinary write can overshoot the limit by one
+/// maximal entry, so the margin is two.
 const EXCESS_BYTES_MAX: u64 = 2 * ENTRY_BYTES_MAX as u64;
 
-/// Whether `command` renews a lease or an agent's enrolment, and may be proposed ahead of the
-/// writes that a busy leader delays.
+/// Whether `command` is a renewal that a busy leader may propose ahead of the writes that it is
+/// delaying. Renewals of leases and of agents' enrolments qualify, since a delay could let those
+/// expire.
 ///
-/// The lease must already exist, since one of the delayed writes might grant it. Nothing may go
-/// ahead during a leadership transfer, which needs the log to stop growing.
+/// A lease must already exist, or its renewal might overtake its own grant. Nothing qualifies
+/// during a leadership transfer, which needs the log to stop growing.
 pub(super) fn may_overtake(replica: &Replica, command: &[u8]) -> bool {
     let raft = replica.raft();
     let is_open = raft.leads() && !raft.is_transferring() && !raft.is_retiring();

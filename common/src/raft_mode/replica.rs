@@ -56,33 +56,40 @@ pub(super) struct Replica {
     /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
-    /// The background job that is applying the next entry to a clone, while `state` serves reads.
+    /// The background job that is applying an expensive log entry to a clone of the state, if any.
+    /// Meanwhile `state` keeps serving reads. The job returns the new state and journal, the
+    /// entry's result, and the bytes of history that it freed.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
-    /// How many changes the event loop has added to the history since the last call of `sweep`.
+    /// How many changes were added to the history since compacted history was last freed (`sweep`).
+    /// The next `sweep` frees more in proportion, to keep up with the writes.
     changes: usize,
-    /// Tracks this leader's unapplied `keep_value` writes, each of which copies a stored value: the
-    /// log index of the last one, and the estimated bytes that they will copy in total.
+    /// The backlog of `keep_value` writes, which copy a key's stored value, that this leader has
+    /// proposed. The pair has the log index of the last one, and the estimated total bytes to copy.
+    /// The backlog is empty once that index is applied.
     copying: (Index, u64),
     /// The revisions of recent `mode_set` requests that changed nothing, so that their replies can
-    /// say so. `Outcome` can't carry this without a new cluster version, as it is stored and sent.
+    /// say so. A flag in the write's `Outcome` would be simpler, but would change a format that is
+    /// stored and sent to peers, and so need a new cluster version.
     repeated_modes: VecDeque<u64>,
 }
 
-/// The limit for `Replica::repeated_modes`, the remembered `mode_set` requests that changed
-/// nothing. It is as many requests as one connection can have in flight.
+/// How many `mode_set` requests that changed nothing are remembered, so that their replies can say
+/// so. It equals the most requests that one connection can have in flight.
 const REPEATED_MODES_MAX: usize = 1_024;
 
 /// Compacted history is freed gradually. Each `sweep` frees this many old changes, plus two for
 /// each change that was added since the previous one.
 const SWEEP_MIN: usize = 2_000;
 
-/// A `keep_value` write copies a stored value into the history. The leader delays such writes while
-/// its unapplied entries have this many bytes to copy, so that compaction keeps pace.
+/// The leader delays new `keep_value` writes while the unapplied ones have this many bytes to copy.
+/// Such a write is small, but copies a key's whole value into the history. Without a limit, the
+/// history could grow faster than it is compacted.
 const COPYING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Above this many unapplied bytes, even expensive log entries are applied on the event loop, not
-/// in the background. That blocks a follower, and so makes the leader wait for it.
+/// Expensive log entries are normally applied in the background. Above this backlog of unapplied
+/// bytes, they are applied on the event loop instead. This is backpressure: a blocked follower
+/// accepts no more entries, so the leader has to wait for it.
 const UNAPPLIED_BYTES_MAX: u64 = 4 * UNCOMMITTED_BYTES_MAX as u64;
 
 impl Replica {
@@ -126,8 +133,9 @@ impl Replica {
         &self.state
     }
 
-    /// Returns a state that can serve a watch or list that resumes at `revision`. Falls back to the
-    /// current state if no compacted history is kept for that revision.
+    /// Returns a state in which a watch or list can go on reading at `revision`. If that revision
+    /// was compacted, this is an older copy that was kept for such readers. Without such a copy, it
+    /// is the current state.
     pub(super) fn state_with(&self, revision: u64) -> &State {
         self.retention.with(revision).unwrap_or(&self.state)
     }
@@ -151,10 +159,11 @@ impl Replica {
         self.jobs.cost_max()
     }
 
-    /// Adds a newly proposed request's `keep_value` writes, which copy stored values, to the bytes
-    /// that unapplied entries will copy.
+    /// Called when the leader proposes `request`. If it has `keep_value` writes, which copy a key's
+    /// stored value, adds their estimated size to the backlog of bytes to copy.
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
-        // The value to be copied may grow first, by an entry that is not applied yet.
+        // An earlier entry that is still unapplied may enlarge a value before this request copies
+        // it. `coming` is the largest value that those entries could store.
         let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
         request.view().each(|access| {
             if let Some(key) = access.keys.key().filter(|_| access.copies()) {
@@ -190,7 +199,7 @@ impl Replica {
         &mut self.journal
     }
 
-    /// The time of the current step.
+    /// The monotonic time of the event that the node is handling.
     pub(super) fn now(&self) -> Time {
         self.clock.now
     }
@@ -211,16 +220,16 @@ impl Replica {
         self.renewals.begin_step(self.running_time());
     }
 
-    /// Updates when this node last heard from a leader, after each batch of events. Leases must not
-    /// age while there is no leader, or while this node is stalled.
+    /// Called after each batch of events, to detect the periods in which leases must not age: those
+    /// without a leader, and those in which this node is stalled.
     pub(super) fn note_contact(&mut self, now: Time) {
         self.clock.end_batch(now, self.raft.unapplied_bytes() > 0, self.raft.leads());
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
             let at = Time(now.0.saturating_sub(silence));
-            // A gap in contact with a leader prolongs leases only if this node voted in this term
-            // or had already heard its leader. Otherwise it was cut off while the others had a
-            // leader.
+            // Prolong leases by a gap in contact with the leader only if the cluster really had no
+            // leader. Assume so if this node voted in this term, or had heard this leader before.
+            // If it did neither, it was merely cut off while the others had a leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
             let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
@@ -235,16 +244,17 @@ impl Replica {
         self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
     }
 
-    /// The most bytes of history under `limits`. With a quota, data and history together should fit
-    /// into 90 % of it, but the quota never limits the history to less than 10 %.
+    /// The size limit of the history, in bytes. A quota can lower the configured limit: the history
+    /// then gets what the data leaves of 90 % of the quota, but at least 10 % of the quota.
     pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
             |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
         limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
     }
 
-    /// The timestamp by which a read decides what has expired: that of the last applied entry, plus
-    /// the estimated time since.
+    /// Estimates the current time on the clock by which leases expire, so that a read can tell what
+    /// has expired. It is the timestamp of the last applied log entry, plus the estimated time
+    /// since.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
@@ -317,9 +327,11 @@ impl Replica {
         effects.nested(Message::Raft, |record| record, |none| match none {}, act).0
     }
 
-    /// Applies the next committed entry, and returns its id and its command's result. Returns
-    /// `None` if there is no such entry, a background job is applying it, or the work already
-    /// `spent` in this event loop iteration leaves no budget for it.
+    /// Applies the next committed log entry, and returns its id and the result of its command, if
+    /// it has one. Adds the cost to `spent`, the work done in this event loop iteration.
+    ///
+    /// Returns `None` if no entry is waiting. Also returns `None` if the entry has to wait, for a
+    /// background job or for the next iteration's work budget.
     pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
         let floor = self.state.history.floor();
@@ -329,8 +341,9 @@ impl Replica {
             None => None,
         };
         self.retention.on_applied(self.clock.now, floor, &self.state);
-        // After a change of replication modes or access rules, save the commit index now, not at
-        // the next heartbeat. A node that restarts alone must know that the change is committed.
+        // If the entry changes replication modes or access rules, persist the commit index now, not
+        // at the next heartbeat. After a restart, the node must apply this change again even if it
+        // can't reach a leader to learn the commit index.
         if let Some(Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. }) =
             applied.as_ref().map(|applied| &applied.outcome)
         {
@@ -404,7 +417,8 @@ impl Replica {
         self.jobs.discard((std::mem::replace(&mut self.state, state), self.applying.take()));
     }
 
-    /// Applies all committed entries inline and without replies, while there are no clients.
+    /// Applies all committed entries at once, on this thread, and sends no replies. Use it only
+    /// while the node has no clients, such as at startup.
     pub(super) fn apply_silently(&mut self) {
         while let Some((id, entry)) = self.raft.next_committed() {
             if let Some((stamp, command)) = entry.payload.command() {
@@ -443,9 +457,9 @@ impl Replica {
         self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
     }
 
-    /// If the entry removes a voter so that a joining node can take its name, reserves the vacant
-    /// voter position for that node. The node is found among the users of invitations and join
-    /// secrets, where the preceding entry has recorded it.
+    /// Handles a configuration entry that removes a voter because a joining node is taking over its
+    /// name. Reserves the vacant voter position for the joining node. That node is found through
+    /// the invitation or join secret that it used, as the preceding log entry has recorded.
     fn reserve_seat(&mut self, index: Index, payload: &Payload) {
         let Payload::Configuration(_) = payload else { return };
         let joining_as = |name: &NodeName| {
@@ -461,7 +475,8 @@ impl Replica {
         self.state.invitations.forget_users_of_secrets();
     }
 
-    /// Reports the state's hash and size to Raft, and updates the rules' digest. Returns the hash.
+    /// Tells Raft the current hash and size of the replicated state, and returns the hash. Also
+    /// refreshes the cached hash of the access rules.
     pub(super) fn describe_state(&mut self) -> u64 {
         if !Arc::ptr_eq(&self.rules.0, &self.state.rules) {
             self.rules = (Arc::clone(&self.state.rules), self.state.rules.digest());
@@ -475,8 +490,8 @@ impl Replica {
     /// Frees a part of the compacted history. Returns whether another call can free more.
     pub(super) fn sweep(&mut self) -> bool {
         let count = SWEEP_MIN + 2 * std::mem::take(&mut self.changes);
-        // Free nothing while a background job applies an entry to a clone of the state. The job
-        // frees history in that clone, which then replaces `state`.
+        // Free no history while a background job is applying an entry to a clone of the state. That
+        // clone will replace `state`, and the job frees the compacted history in it.
         if !self.state.history.has_forgotten() || self.applying.is_some() {
             return false;
         }
@@ -556,8 +571,9 @@ impl Replica {
         }
     }
 
-    /// Whether this node's mode table can be trusted. Modes may have changed before the node
-    /// joined, so it must have applied the log up to its own admission.
+    /// Whether this node reliably knows the replication mode of each key prefix. It does once it
+    /// has applied the log up to the entry that made it a member. Until then, it may lack mode
+    /// changes from before it joined.
     pub(super) fn knows_modes(&self) -> bool {
         self.raft.has_applied_as_member()
     }
@@ -589,9 +605,11 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// The bytes that count against `quota`. History does not count, because it is compacted when
-    /// space is needed. Data that expires by itself, such as the replies stored for retries, counts
-    /// only for the part that exceeds half of the quota.
+    /// The bytes that count against `quota`.
+    ///
+    /// History is not counted, because it is compacted when space is needed. Data that expires by
+    /// itself, such as the replies stored for retries, is free up to half of the quota. Only the
+    /// excess counts.
     pub(super) fn quota_used(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);
@@ -604,9 +622,11 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether the etcd user who sent `request` stays attached to it. Before cluster version 3, log
-    /// entries can't name a user, so a write normally loses it. A write that needs version 3 keeps
-    /// it, since the leader refuses that write anyway.
+    /// Whether `request` may keep the name of the etcd user who sent it. Log entries can store a
+    /// user name only from cluster version 3 on, so before that a write normally loses it.
+    ///
+    /// A write keeps the name anyway if etcd authentication is enabled. So does a write that itself
+    /// needs version 3, since an older cluster refuses it.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()
@@ -624,8 +644,9 @@ impl Replica {
         self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
     }
 
-    /// At the leader: checks that the cluster version supports a write. An uncommitted upgrade
-    /// counts, since the write can only be committed after it.
+    /// At the leader: checks that the cluster version is high enough for a write. It uses the
+    /// newest version in the log, even if that upgrade is uncommitted, because the write can only
+    /// commit after the upgrade.
     pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
         let version = self.raft.configuration().version();
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
@@ -657,7 +678,8 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        // Use the latest unapplied entry's timestamp. Without one, estimate the current time.
+        // Use the timestamp of the latest unapplied entry. If there is none, add the estimated
+        // elapsed time to the timestamp of the last applied entry.
         stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }

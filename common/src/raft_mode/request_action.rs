@@ -17,15 +17,15 @@ use crate::sizes::ENTRY_BYTES_MAX;
 /// How a client's request is executed.
 #[derive(Debug)]
 pub(super) enum RequestDispatch {
-    /// A write, encoded as a proposal for the log. `is_tagged` means that it is safe to repeat,
-    /// usually because it has a request id.
+    /// A write, encoded as a command for the Raft log. `is_tagged` is true if the write is safe to
+    /// retry, usually because it has a request id by which duplicates are detected.
     Write { command: Bytes, is_tagged: bool },
     /// A read of this node's state.
     Read(StateQuery),
     /// An administrative request that the leader executes, such as a membership change.
     Lead(Request),
-    /// A request for a lock that has been applied, and now waits in the lock's queue with this
-    /// token.
+    /// A lock request that has entered the lock's queue, and waits to be granted. The number is its
+    /// fencing token.
     Await(u64),
 }
 
@@ -60,7 +60,8 @@ impl RequestDispatch {
         }
     }
 
-    /// Checks that a write fits into a log entry, and therefore into frames and snapshots.
+    /// Checks that a write fits into one Raft log entry. That limit also ensures that it fits into
+    /// network messages and snapshots.
     pub(super) fn check_size(&self) -> Result<(), Failure> {
         match self {
             Self::Write { command, .. } => check_size(command),
@@ -79,8 +80,9 @@ impl RequestDispatch {
         Some(&leader.name)
     }
 
-    /// Whether the request may change the state. This includes the internal read that builds the
-    /// reply to a change of replication modes or access rules.
+    /// Whether the client's request may change the replicated state. A change of replication modes
+    /// or access rules ends with an internal read that builds its reply, and still counts as a
+    /// change then.
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
@@ -101,8 +103,9 @@ pub(super) enum ReadFreshness {
     Linearizable,
     /// The state must have reached this revision.
     Session(u64),
-    /// The state must have reached this revision, which the client got from a node. If even the
-    /// leader has not reached it, the read fails instead of waiting.
+    /// The state must have reached this revision, which some node has reported to the client.
+    /// Unlike a session read, the read fails instead of waiting if even the leader is behind that
+    /// revision.
     Seen(u64),
     /// Any state will do, however old.
     Stale,

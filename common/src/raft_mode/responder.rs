@@ -20,7 +20,7 @@ pub(super) enum LeaderRequestOrigin {
     Itself,
 }
 
-/// Sends answers and messages, either at once or after the next sync.
+/// Sends replies to clients and messages to peers, either at once or after the next disk sync.
 pub(super) struct RaftResponder<'a> {
     replica: &'a Replica,
     when: SendTiming,

@@ -152,7 +152,8 @@ pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
     }
 }
 
-/// Returns a copy of `scan` that reads at the revision of its time `at_ms`, if it has one.
+/// Returns a copy of `scan`. If the scan asks for the keys as of a wall-clock time (`at_ms`), the
+/// copy's `revision` is the revision that was current at that time.
 fn resolve_time(state: &State, scan: &Scan) -> Scan {
     let mut resolved = scan.clone();
     resolved.revision =
@@ -175,7 +176,8 @@ fn revision_of(state: &State, at: Moment) -> u64 {
 }
 
 fn check_revision(state: &State, revision: u64) -> Result<u64, Failure> {
-    // Report `bad_request` instead of `future`, a code that released clients don't know.
+    // Report a revision that does not exist yet as `BadRequest`, because released clients don't
+    // know the error code `Future`.
     state.check_revision(revision).map(|()| revision).map_err(|why| match refused(why) {
         failure if failure.code == ErrorCode::Future => {
             Failure { code: ErrorCode::BadRequest, ..failure }

@@ -36,8 +36,9 @@ impl RaftMode {
         self.replica.no_state()
     }
 
-    /// Whether this node's mode table can be trusted. Modes may have changed before the node
-    /// joined, so it must have applied the log up to its own admission.
+    /// Whether this node reliably knows the replication mode of each key prefix. It does once it
+    /// has applied the log up to the entry that made it a member. Until then, it may lack mode
+    /// changes from before it joined.
     pub fn knows_modes(&self) -> bool {
         self.replica.knows_modes()
     }
@@ -47,8 +48,8 @@ impl RaftMode {
         self.state().modes.to_rows()
     }
 
-    /// Returns the replication mode of a key. It also works for a prefix, if the mode table has no
-    /// longer prefix below it.
+    /// Returns the replication mode of a key. `key` may also be a prefix, provided that no longer
+    /// prefix within it has a mode of its own.
     pub fn mode_of(&self, key: &str) -> Mode {
         self.state().modes.mode_of(key)
     }
@@ -113,14 +114,16 @@ impl RaftMode {
         }
     }
 
-    /// The timestamp by which a read decides what has expired: that of the last applied entry, plus
-    /// the estimated time since.
+    /// Estimates the current time on the clock by which leases expire, so that a read can tell what
+    /// has expired. It is the timestamp of the last applied log entry, plus the estimated time
+    /// since.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }
 
-    /// Whether `member` is a non-voter that has gone, so that clients should not try it. A voter
-    /// never counts as gone, because it is expected back.
+    /// Whether `member` is a non-voter that is shutting down or has long been disconnected, so that
+    /// clients should not be directed to it. Always false for a voter, which is expected to come
+    /// back.
     pub(crate) fn has_left(&self, member: NodeId) -> bool {
         let raft = self.raft();
         !raft.configuration().is_voter(member) && raft.is_gone(self.replica.now(), member)

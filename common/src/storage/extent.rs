@@ -3,20 +3,23 @@
 
 use crate::storage::snapshot::Kind;
 
-/// Which parts of the Raft log and of causal mode's log are stored in a group of write-ahead log
-/// frames. It decides when snapshots have made these frames unnecessary.
+/// Summarizes which log positions a part of the write-ahead log (WAL) holds, in order to decide
+/// when snapshots have made that part obsolete. Raft and causal replication share the WAL, and each
+/// has its own positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WalIndexCoverage {
     /// The log positions that snapshots must reach before this part of the write-ahead log can be
     /// removed.
     pub(crate) marks: SnapshotCoverage,
-    /// Set if one of these WAL frames holds the entire Raft log after some index; the lowest such
-    /// index. Once a snapshot reaches it, Raft needs none of the earlier frames.
+    /// `Some(index)` if this part of the write-ahead log has a complete copy of the Raft log after
+    /// `index`. Once a snapshot covers `index`, Raft needs nothing that was written before that
+    /// copy. With several copies, this is the lowest such index.
     pub(crate) raft_behind: Option<u64>,
 }
 
 impl WalIndexCoverage {
-    /// Adds the log positions that a newly appended WAL frame holds.
+    /// Extends this summary of stored log positions by those of a newly appended write-ahead log
+    /// frame.
     pub(crate) fn add(&mut self, frame: Self) {
         self.marks.raise(frame.marks);
         let both = [self.raft_behind, frame.raft_behind];

@@ -59,8 +59,8 @@ impl WalSegmentIdentity {
     }
 }
 
-/// Pads `frame` and fills in its head. It must hold [`HEAD_BYTES`] of space, followed by the
-/// payload.
+/// Completes a WAL frame for writing: pads it, and fills in its header. On entry, `frame` must
+/// consist of [`HEAD_BYTES`] placeholder bytes for the header, followed by the payload.
 pub(super) fn seal(
     frame: &mut Vec<u8>,
     location: WalSegmentIdentity,
@@ -111,7 +111,8 @@ pub(super) struct WalFrameReader<R> {
     offset: usize,
     /// The bytes of the last complete frame.
     last: Vec<u8>,
-    /// The bytes read after the last complete frame, without the zeros that end the segment.
+    /// The bytes that were read from the WAL segment after its last complete frame. The zeros at
+    /// the end of the segment are left out.
     rest: Vec<u8>,
     /// The number of zero bytes that follow `rest` in the WAL segment. They are only counted, to
     /// save memory.
@@ -203,8 +204,9 @@ impl<R: BufRead> WalFrameReader<R> {
         Ok(self.input.by_ref().take(bytes as u64).read_to_end(&mut self.rest)? == bytes)
     }
 
-    /// Reads up to the end of the segment. Returns whether there are only zeros after the last
-    /// complete frame. Unless the segment is damaged, at most one torn frame is kept in memory.
+    /// Reads the remainder of the WAL segment, and returns whether only zeros follow the last
+    /// complete frame. Trailing zeros are counted and not stored, so an undamaged segment needs
+    /// memory for at most one partly written frame.
     pub(super) fn read_rest(&mut self) -> io::Result<bool> {
         loop {
             let chunk = match self.input.fill_buf() {
@@ -227,8 +229,9 @@ impl<R: BufRead> WalFrameReader<R> {
     /// Whether a frame with at least this `sequence` number begins anywhere in the unparsed rest of
     /// the segment, after its first `skipped` bytes.
     pub(super) fn has_frame(&self, skipped: usize, sequence: u64) -> bool {
-        // Random bytes match a frame header's checksum once in 2^32 cases. So also require a
-        // sequence number that is possible in a segment of this length.
+        // The search tries every offset, and random bytes pass a frame header's checksum once in
+        // 2^32 tries. To avoid false matches, also require a sequence number that could occur in a
+        // segment of this length.
         let sequences = sequence..sequence.saturating_add((self.length() / HEAD_BYTES) as u64);
         (skipped..self.rest.len()).step_by(ALIGNMENT).any(|at| {
             // `rest` omits the zeros at the end of the segment, but a frame header may extend into

@@ -21,39 +21,40 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// size.
 const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-/// Raft and causal mode share the WAL, so a few records of an idle protocol can keep old segments
-/// on disk. A protocol therefore takes a snapshot when the other has taken this many in a row. With
-/// a limit of 1, two busy protocols would write twice as many snapshots as necessary.
+/// How many snapshots Raft or causal mode may take in a row before the other one must take a
+/// snapshot too. They share the WAL, so a few old records of an idle protocol would keep segments
+/// from being deleted. With a limit of 1, two busy protocols would trigger each other, and write
+/// twice as many snapshots as needed.
 pub(crate) const PASSED_MAX: u32 = 2;
 
-/// Whether Raft or causal mode should take a snapshot, so that it stops pinning old segments of
-/// their shared WAL. `passed` counts the snapshots that the other protocol has taken since this
-/// one's last. If disk space is low, one is enough.
+/// Whether a protocol (Raft or causal mode) should take a snapshot because its old records keep
+/// segments of the shared WAL from being deleted. `passed` is how many snapshots the other protocol
+/// has taken since this one's last. The threshold drops to 1 when disk space is low.
 pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
     passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
 
-/// The size limits for a state that is cheap enough to snapshot at every configured interval. The
-/// state must be within this size, and within [`SMALL_BYTES_PER_ENTRY`] times the number of log
-/// entries in the interval.
+/// A small state is snapshotted at the configured interval of N log entries, and a large one less
+/// often. A state is small if its size is at most `SMALL_BYTES`, and at most N times
+/// [`SMALL_BYTES_PER_ENTRY`].
 const SMALL_BYTES: u64 = 16 * 1024 * 1024;
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// The most snapshot intervals for which the snapshot of a large state is postponed. The limit
-/// keeps restarts short.
+/// The snapshot of a large state is postponed to at most this multiple of the configured interval,
+/// so that restarts stay short.
 ///
-/// Such a snapshot waits until the log has grown by the state's size, or has reached its size
-/// limit. That way, snapshots usually write no more bytes than the log does.
+/// Within that limit, it waits until the log has grown by the state's size, or has reached its
+/// maximum size. That way, snapshots usually write no more bytes than the log does.
 const LARGE_STATE_FACTOR: u64 = 16;
 
-/// Whether to write a snapshot of a state of `state_bytes`.
+/// Whether it is time to snapshot a state of `state_bytes` bytes.
 ///
-/// `behind` and `behind_bytes` are the number and the size of the log entries since the last
-/// snapshot. A snapshot is due if any of these holds:
-/// - There are `after` entries, the configured interval. A large state waits for more.
-/// - The entries' size reaches `log_bytes_max`, or a quarter of it if disk space is low.
-/// - The entries' size reaches both the state's size and `LOG_KEPT_BYTES`.
-/// - The disk is full, and there is at least one entry.
+/// Since the last snapshot, the log has grown by `behind` entries and `behind_bytes` bytes. A
+/// snapshot is due if any of these holds:
+/// - `behind` has reached `after`, the configured interval. A large state waits longer.
+/// - `behind_bytes` has reached `log_bytes_max`, or a quarter of that if disk space is low.
+/// - `behind_bytes` has reached both `state_bytes` and `LOG_KEPT_BYTES`.
+/// - The disk is full, and `behind` is not 0.
 pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),
@@ -177,7 +178,8 @@ pub trait Content: Sized {
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError>;
 }
 
-/// Encodes `head` and `items` as the frames of a snapshot, one at a time.
+/// Encodes a snapshot lazily, as a sequence of frames: one for `head`, then `items` in chunks, then
+/// an end marker with the number of items.
 pub(crate) fn frames<H: Serialize, I: Serialize, S: Iterator<Item = I>>(
     head: H,
     items: S,

@@ -59,8 +59,9 @@ impl Client {
     /// Returns a clone of this client whose requests time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        // Give the clone its own client id. To detect retries, a node remembers only the latest
-        // writes of each client id, so with a shared id one clone's writes could evict the other's.
+        // Create the clone with `new`, so that it gets its own client id. A node detects retries by
+        // remembering the latest few writes of each client id. With a shared id, one clone's writes
+        // could push the other's out, and a retry would go undetected.
         Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
     }
 

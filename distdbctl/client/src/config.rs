@@ -121,8 +121,8 @@ impl Config {
         Self { has_frames: true, ..self }
     }
 
-    /// Encodes a call as a JSON line, or as a frame if [`Config::frames`] is set. A node that has
-    /// received a frame may answer with frames, too.
+    /// Encodes a request for sending: as a JSON line, or as a binary frame if [`Config::frames`] is
+    /// set. Once a node has received a binary frame, it may answer in that format too.
     #[doc(hidden)]
     pub fn encode(&self, call: &Call) -> Vec<u8> {
         if self.has_frames { frame::of_line(|| call.to_line()) } else { call.to_line() }

@@ -21,7 +21,8 @@ const POLL: Duration = Duration::from_secs(5);
 /// much longer before it treats the node as failed.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// The leader of an election, or the first holder of a lock.
+/// The leader of an election, or the holder of a lock. If several clients share the lock, this is
+/// the first of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {

@@ -96,8 +96,8 @@ impl Put {
         self.with(|put| put.conditions.if_revision = Some(mod_revision))
     }
 
-    /// Applies the write only if the lock has not passed from the holder of `token` to a later
-    /// holder.
+    /// Guards the write with a lock's fencing token: the write is refused if the lock has since
+    /// passed to a later holder.
     ///
     /// The token comes from [`LockGuard::token`](crate::LockGuard::token).
     pub fn fence(self, token: u64) -> Self {
@@ -219,8 +219,9 @@ impl ListPager {
         Self { next: Some(Request::List(range.0)), items: Vec::new().into_iter(), revision }
     }
 
-    /// Takes the request for the next page, once the current page is used up. The list ends unless
-    /// the caller passes the answer to [`ListPager::on_page`].
+    /// Takes the request for the list's next page. Returns `None` while the current page still has
+    /// items, and after the last page. The caller must pass the answer to [`ListPager::on_page`],
+    /// or the list ends here.
     pub(crate) fn take_next_request(&mut self) -> Option<Request> {
         self.next.take_if(|_| self.items.len() == 0)
     }

@@ -69,8 +69,8 @@ impl Lock {
         Self { sharing: Sharing::Slots(holders), ..self }
     }
 
-    /// Returns the deadline for acquiring the lock, counted from now; `None` if the wait has no
-    /// limit. If the wait is zero, the request timeout is used, since reaching a node takes time.
+    /// Returns the time at which to give up acquiring the lock; `None` to wait forever. A wait of
+    /// zero still allows one request timeout, because even a single attempt takes time.
     pub(crate) fn give_up_at(&self, policy: Policy) -> Option<Time> {
         let wait = self.wait.map(|wait| if wait.is_zero() { policy.timeout } else { wait });
         wait.map(|wait| Clock::Boot.now() + wait)
@@ -124,8 +124,9 @@ impl LeaseValidity {
     }
 }
 
-/// Returns how long to pause before requesting a lock's lease again after `error`. Returns the
-/// error instead if it is permanent, or if the pause would last until `give_up_at`.
+/// Decides whether to retry after creating the lease for a lock has failed with `error`. Returns
+/// the pause before the retry. Returns `error` if it is permanent, or if the retry would not start
+/// before `give_up_at`.
 pub(crate) fn pause_after(
     error: Error,
     give_up_at: Option<Time>,

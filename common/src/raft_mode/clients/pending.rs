@@ -36,8 +36,8 @@ use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most requests that may wait for an answer. Beyond it, only a few per connection are
-/// admitted.
+/// The most client requests that may wait for an answer on this node. Even at this limit, each
+/// connection may have a few requests waiting, so that greedy clients can't shut out others.
 const PENDING_MAX: usize = 20_000;
 
 /// The unanswered requests of this node's clients, with their deadlines.
@@ -56,38 +56,41 @@ pub(super) struct PendingRequests {
 pub(super) struct PendingRequest {
     /// The `id` that the client gave the request, by which it can cancel it.
     name: Option<Id>,
-    /// Whether the client has cancelled the request. A cancelled lock claim is withdrawn as soon as
-    /// it is applied.
+    /// Whether the client has cancelled this request. If it is a lock request that still gets
+    /// committed, this node then takes it out of the lock's queue again.
     pub(super) is_cancelled: bool,
     pub(super) action: RequestDispatch,
     pub(super) form: FullOrPartialReply,
-    /// The newest feature that the request uses, which the leader must support; `None` if version 1
-    /// suffices.
+    /// The newest protocol feature that the request uses. The leader's release must support it.
+    /// `None` if the request needs only the first cluster version.
     pub(super) feature: Option<&'static VersionGatedFeature>,
-    /// A hash of the access rules that authorized the request, to detect that they have changed
-    /// since; `None` if the request may proceed even then.
+    /// A hash of the access rules under which this node authorized the request. The request may be
+    /// rejected if the rules change before it runs. `None` if it is exempt, as a lease renewal is.
     pub(super) rules: Option<u64>,
     pub(super) etcd_user: Option<EtcdUser>,
-    /// Whether the write's etcd user was left out, because entries can't name one before version 3.
+    /// Whether the name of the etcd user who sent this write was dropped from it. Before cluster
+    /// version 3, log entries can't store a user name.
     pub(super) omits_user: bool,
-    /// For a session read: the revision that this node's state must reach first.
+    /// For a read with session consistency: the minimum revision that the client asked for. This
+    /// node must reach that revision before it serves the read.
     pub(super) session: Option<u64>,
     /// For a linearizable read: the log index that this node must apply first.
     pub(super) index: Option<Index>,
     /// For a `lock` or `elect` request: the lock's name, and the lease under which it is to be
     /// held.
     pub(super) lock: Option<(Key, LeaseId)>,
-    /// For a lock claim: whether it has timed out, and is being withdrawn through the log.
+    /// Whether this is a lock request that has timed out. It has then been turned into a write that
+    /// removes it from the lock's queue.
     pub(super) is_withdrawn: bool,
     /// The term of the leader that is handling the request; `None` if no leader is.
     leader_term: Option<u64>,
-    /// Whether this write is a renewal, such as that of a lease, which may have been sent ahead of
-    /// its connection's earlier writes while a busy leader delayed them.
+    /// Whether this write may have been sent to the leader ahead of earlier writes of its
+    /// connection. Only renewals, such as those of leases, may do that.
     has_overtaken: bool,
     /// The leader's revision after it applied the write; 0 until the leader has reported that.
     pub(super) applied_revision: u64,
-    /// Whether an earlier attempt may have taken effect. If so, a failure reports an unknown
-    /// outcome.
+    /// Whether this request may already have taken effect, for example at a leader that was then
+    /// lost. If it fails now, the client is told that the outcome is unknown.
     pub(super) is_uncertain: bool,
 }
 
@@ -130,7 +133,8 @@ impl PendingRequest {
         matches!(&self.action, RequestDispatch::Write { command, .. } if may_overtake(replica, command))
     }
 
-    /// Whether this is a write that stores a key's current value again (`keep_value`).
+    /// Whether this request is a `keep_value` write, which rewrites a key with a copy of its
+    /// current value.
     pub(super) fn copies(&self) -> bool {
         let RequestDispatch::Write { command, .. } = &self.action else { return false };
         let request = Proposal::read(command).and_then(|proposal| proposal.command.into_request());
@@ -187,7 +191,8 @@ impl PendingRequests {
         self.all.next_late(now)
     }
 
-    /// Whether a waiting request may have become ready to be routed.
+    /// Whether it is worth trying again to send the waiting requests to the leader, because one of
+    /// them may have become unblocked.
     pub(super) fn needs_routing(&self) -> bool {
         self.needs_routing
     }
@@ -207,9 +212,9 @@ impl PendingRequests {
         self.waiting.insert(id);
     }
 
-    /// Whether the write `request` may be sent to the leader of `term` without overtaking an
-    /// earlier write of its connection. That is so if the previous unanswered write went to the
-    /// same leader, or there is none.
+    /// Whether the write `request` can be sent to the leader of `term` now, without reordering its
+    /// connection's writes. It can if the connection's previous unanswered write went to that same
+    /// leader, or if there is no such write.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let is_in_order =
             |earlier: &PendingRequest| !earlier.has_overtaken || earlier.leader_term != Some(term);
@@ -219,9 +224,9 @@ impl PendingRequests {
         write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// If `overtakes` is set, records that the request `id`, such as a lease renewal, was sent
-    /// ahead of its connection's earlier writes. The connection's later writes must still wait for
-    /// those earlier writes.
+    /// If `overtakes` is true, marks the write `id` as sent ahead of its connection's earlier
+    /// writes, as a lease renewal may be. The mark keeps later writes from following it past those
+    /// earlier writes.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
@@ -240,7 +245,8 @@ impl PendingRequests {
         pending.leader_term.take()
     }
 
-    /// Like [`Self::retry`], for a request that its last leader may have executed.
+    /// Queues a request to be sent to a leader again ([`Self::retry`]), and records that its
+    /// previous leader may already have executed it.
     pub(super) fn retry_uncertain(&mut self, id: RequestId) {
         self.change(id, |pending| pending.is_uncertain = true);
         self.retry(id);
@@ -265,8 +271,9 @@ impl PendingRequests {
         });
     }
 
-    /// Turns a write that the leader has applied into the read `query`, whose result is sent as the
-    /// write's reply. This delays the reply until this node has applied the write too.
+    /// Delays the reply to a write until this node has applied the write too, and not only the
+    /// leader. To that end, the pending write is replaced by the local read `query`, whose result
+    /// becomes the reply.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
             pending.action = RequestDispatch::Read(query);
@@ -274,7 +281,9 @@ impl PendingRequests {
         });
     }
 
-    /// Marks an applied lock claim as waiting for its lock. Returns the lock's name.
+    /// Records that the lock request `id` has entered the lock's queue with the fencing token
+    /// `token`, and now waits to be granted. Returns the lock's name, or `None` if `id` is not a
+    /// pending lock request.
     pub(super) fn await_grant(&mut self, now: Time, id: RequestId, token: u64) -> Option<Key> {
         let pending = self.all.get_mut(id)?;
         let (name, _) = pending.lock.clone()?;
@@ -287,8 +296,8 @@ impl PendingRequests {
         Some(name)
     }
 
-    /// If the request waits for a lock, turns it into the write that withdraws its claim, and
-    /// returns the claim's token.
+    /// Gives up waiting for a lock: turns the request `id` into a write that removes it from the
+    /// lock's queue. Returns its fencing token, or `None` if it was not waiting for a lock.
     pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(id)?;
         let (&RequestDispatch::Await(token), Some((name, _))) =
@@ -297,8 +306,8 @@ impl PendingRequests {
             return None;
         };
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
-        // `is_tagged` lets the write be retried, which is safe: withdrawing from a lock's queue
-        // twice is harmless.
+        // Leaving a lock's queue twice is harmless, so mark this write as safe to retry
+        // (`is_tagged`).
         pending.action = RequestDispatch::Write { command, is_tagged: true };
         pending.is_withdrawn = true;
         pending.rules = None;
@@ -307,9 +316,11 @@ impl PendingRequests {
         Some(token)
     }
 
-    /// Cancels a read or a lock request by making it time out now. `name` is the id that the client
-    /// gave it. A lock request that the leader may be applying gets extra time, so that it can be
-    /// removed from the lock's queue. Returns whether the request was found.
+    /// Cancels the read or lock request with the client-chosen id `name`, by making it time out
+    /// now. Returns whether the request was found.
+    ///
+    /// A lock request that is still being committed times out a little later. It may yet enter the
+    /// lock's queue, and must then be removed from there.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
         let waits = |pending: &PendingRequest| {

@@ -18,7 +18,8 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 
-/// The waiting reads, indexed by what they wait for. Each is also in `PendingRequests`.
+/// The reads that this node can't answer yet, indexed by what they wait for, such as a log index or
+/// a revision. Only their ids are here; the requests are in `PendingRequests`.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReads {
     at_index: BTreeSet<(Index, RequestId)>,

@@ -23,14 +23,14 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
 use crate::time::Time;
 
-/// After a write was refused for exceeding the quota, the node reports the quota as used up for
-/// this long, unless enough space for that write is freed sooner.
+/// How long the node keeps reporting "over quota" after it has refused a write for the quota. The
+/// report ends sooner if enough space for that write is freed.
 const QUOTA_REFUSAL_WINDOW: Duration = Duration::from_secs(60);
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
-/// The estimated size of one operation's result in a reply that is stored to answer retries, if the
-/// result contains no value.
+/// The estimated bytes of one operation's result that carries no value. It is used to reserve quota
+/// for the replies that are stored to answer retried writes.
 const RESULT_BYTES: u64 = 16;
 
 /// Decides whether the leader has space for a write, in its log, on the disks and in the quota.
@@ -83,8 +83,9 @@ impl WriteAdmission {
         }
     }
 
-    /// Releases the quota that was reserved for the replies to writes with an idempotency key
-    /// (`once`), up to the log index `applied`. The state now stores and counts these replies.
+    /// Called when the log is applied up to `applied`. A write with an idempotency key (`once`)
+    /// reserves quota for its stored reply while it is unapplied. This releases the reservations of
+    /// the applied writes, whose replies now count as part of the state.
     pub(super) fn on_applied(&mut self, applied: Index) {
         while let Some((index, bytes)) = self.once.front().copied()
             && index <= applied
@@ -100,11 +101,11 @@ impl WriteAdmission {
         self.refused_bytes = 0;
     }
 
-    /// Whether the storage quota is used up.
+    /// Whether the storage quota should be reported as used up.
     ///
-    /// Writes start to fail before the last byte is used, so the size of a recently refused write
-    /// is added to the usage. At most a quarter of the quota is added, because ordinary writes may
-    /// still fit after a huge one was refused.
+    /// A write is refused as soon as it does not fit, so the usage may never quite reach the quota.
+    /// The size of a recently refused write therefore counts as used. It counts for at most a
+    /// quarter of the quota, so that one huge write does not make the quota look full.
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
         let is_recent = replica.now().since(self.refused_at) < QUOTA_REFUSAL_WINDOW;
         let refused = if is_recent { self.refused_bytes } else { 0 };
@@ -152,8 +153,9 @@ impl WriteAdmission {
     }
 }
 
-/// Checks that the disks have space for a write. If they are full, a write that adds no data, such
-/// as a delete, may use their reserved space. It must leave `spare` bytes of that space.
+/// Checks that the disks have space for a write. A full disk still has an emergency reserve, which
+/// only writes that add no data, such as deletes, may use. Such a write must leave `spare` bytes of
+/// the reserve.
 pub(super) fn check_free_space(
     replica: &Replica,
     command: &Bytes,
@@ -169,8 +171,8 @@ pub(super) fn check_free_space(
     Err(message)
 }
 
-/// The most bytes of `quota` for the replies that are stored to answer retried writes. The limit
-/// applies twice: to writes with an idempotency key (`once`), and to writes with a request id.
+/// The size limit for the replies that are stored to answer retried writes. Writes with an
+/// idempotency key (`once`) and writes with a request id each get a separate budget of this size.
 pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }

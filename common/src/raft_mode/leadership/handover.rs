@@ -15,12 +15,13 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 pub(super) struct LeaderHandoverQueue {
     /// The requests that asked for the running leadership transfer.
     requesters: Vec<LeaderRequestOrigin>,
-    /// The writes that the leader delays, during a leadership transfer or while its log backlog is
-    /// full. The writes of this node's own clients wait in `ClientRequests` instead.
+    /// The encoded writes that the leader has accepted but not yet proposed, for example during a
+    /// leadership transfer. Each comes with its requester. The writes of this node's own clients
+    /// wait in `ClientRequests` instead.
     held: Vec<(Bytes, LeaderRequestOrigin)>,
     held_bytes: u64,
-    /// The distinct users who have a delayed write in `held`. Their later writes are delayed too,
-    /// to keep the order.
+    /// The users for whom the leader is delaying a write, each listed once. Their later writes are
+    /// delayed too, so that these can't overtake it.
     users: Vec<Option<Actor>>,
     /// The requests for a leadership transfer that still wait after this node has stepped down.
     /// They are answered once the next leader is known, because the reply names it.

@@ -39,8 +39,9 @@ pub(super) struct JoinRequests {
 }
 
 impl JoinRequests {
-    /// Returns the task that checks a newcomer's address, and remembers the member `via` that it
-    /// contacted. Returns `None` if that check is already running, or too many others are.
+    /// Returns a task that checks whether a joining node answers at its address. `via` is the
+    /// member that the node contacted. Returns `None` if this node's address is already being
+    /// checked, or if too many checks are running.
     pub(super) fn verify<S>(&mut self, newcomer: Newcomer, via: NodeId) -> Option<Task<S>> {
         if self.verifying.len() >= VERIFYING_MAX || self.verifying.contains_key(&newcomer.node) {
             return None;
@@ -71,9 +72,11 @@ impl JoinRequests {
     }
 }
 
-/// Validates a join request, and returns the configuration to propose: one that adds the newcomer,
-/// or first removes an absent member with its name. `None` means that the newcomer has to ask
-/// again.
+/// Validates a node's request to join the cluster, and returns the Raft configuration to propose.
+/// Returns `None` if there is nothing to propose now, so the node has to ask again.
+///
+/// The configuration normally adds the node. If a disconnected member has the same name, it removes
+/// that member instead, as a first step.
 pub(super) fn next_step(
     replica: &Replica,
     newcomer: &Newcomer,
@@ -82,8 +85,9 @@ pub(super) fn next_step(
     let now = replica.now();
     let raft = replica.raft();
     let members = replica.raft().configuration();
-    // Decide on the join request only with an up-to-date state. A deposed leader may not know an
-    // invitation that its successor has issued.
+    // Don't decide until this node has applied the entry that issued the invitation, and all
+    // committed entries. A deposed leader could otherwise refuse a valid invitation that its
+    // successor has issued.
     let is_behind = raft.applied_index() < ticket.index.max(raft.commit_index());
     if is_behind || members.get(*node).is_some() || raft.check_change().is_err() {
         return Ok(None);
@@ -96,8 +100,9 @@ pub(super) fn next_step(
     invitation.check(replica.stamp(), (*node, *key), name, holder.is_some())?;
     raft.check_disks(now).map_err(Refusal::for_now)?;
     let Some(holder) = holder else {
-        // Refuse a name that an agent already has. The member and the agent would share their
-        // registrations, and the history could not tell them apart.
+        // Refuse the name if an agent (a node that is enrolled, but not a member) already has it.
+        // The two would share whatever is registered under that name, and the history could not
+        // tell their writes apart.
         if replica.state().agents.named(name, replica.stamp()).is_some() {
             let reason = format!(
                 "an agent is named {name}; choose another --node, or run distdbctl member revoke \

@@ -70,14 +70,14 @@ pub(super) struct UnloggedLeaseTracker {
     recall: LeaseAgeRecovery,
     /// The sequence number of the last `LeasePoll` message sent to the voters in this term.
     polls: u64,
-    /// The reads that ask how long leases have left. After an election, they wait for the voters to
-    /// report when each lease was last renewed.
+    /// The pending reads of leases' remaining TTLs, each with its requester. A new leader can't
+    /// answer them at once: it must first ask the voters when each lease was last renewed.
     readers: Vec<(LeaderRequestOrigin, LeaseRange)>,
     /// The index of the last proposed entry that expires leases. No other such entry is proposed
     /// until it is applied.
     proposed: Index,
-    /// The earliest time at which the leader may propose the next entry that expires leases, on the
-    /// clock of `Replica::running_time`.
+    /// The earliest time at which the leader may propose the next log entry that expires leases.
+    /// The time is monotonic, minus the periods in which this node was stalled.
     expires_from: Time,
 }
 
@@ -109,8 +109,9 @@ impl UnloggedLeaseTracker {
         self.readers.push((reader, range));
     }
 
-    /// Called after a log entry is applied. Updates the deadlines of the leases that it changed,
-    /// and decides whether the renewals that were queued behind it succeed.
+    /// Called after a log entry is applied. Updates the deadlines of the leases that the entry
+    /// changed. Then decides the outcome of the lease renewals that were waiting for this entry to
+    /// be applied.
     pub(super) fn on_applied(&mut self, replica: &Replica, has_command: bool) {
         if !self.is_current(replica.raft()) {
             return;
@@ -129,9 +130,9 @@ impl UnloggedLeaseTracker {
         self.renewing.judge(replica);
     }
 
-    /// Restarts the TTL of each lease that has a renewal queued behind log entries up to `last`.
-    /// The client can't renew again until it has the answer, so the lease must not expire
-    /// meanwhile.
+    /// Restarts the TTL of each lease whose renewal is only waiting for log entries up to `last` to
+    /// be applied. The client sends no new renewal until it has the answer, so the lease must not
+    /// expire during that wait.
     fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
         for id in self.renewing.waiting_for(last) {
             if let Some(lease) = replica.state().leases.unlogged(id) {
@@ -148,8 +149,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Sends newly arrived lease renewals to the voters. A new leader also asks them when the next
-    /// batch of leases was last renewed.
+    /// Sends new lease renewals to the voters, which keep them in memory. After an election, also
+    /// continues to ask the voters, a batch of leases at a time, when each lease was last renewed.
     pub(super) fn poll(&mut self, out: &mut RaftResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);

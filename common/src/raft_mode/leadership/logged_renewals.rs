@@ -13,7 +13,8 @@ use crate::kv::command::{Origin, Proposal};
 use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 
-/// The last renewal that this leader has proposed for each lease. Applied ones are removed at the
+/// The lease renewals that this leader has proposed and that may still be unapplied, the latest one
+/// for each lease. A renewal that waits too long is proposed again. Applied ones are removed at the
 /// next heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct UnappliedRenewals(BTreeMap<LeaseId, UnappliedRenewal>);
@@ -23,7 +24,8 @@ struct UnappliedRenewal {
     /// The log index at which the client's lease renewal was first proposed.
     index: Index,
     command: Bytes,
-    /// The log timestamp, in milliseconds, at which this lease renewal was last proposed.
+    /// When this lease renewal was last proposed, in milliseconds on the clock that timestamps log
+    /// entries.
     log_ms: u64,
 }
 

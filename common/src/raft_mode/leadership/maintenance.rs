@@ -13,15 +13,17 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// The minimum pause between two log entries that only carry a timestamp (ticks) or expire leases.
-/// A new leader also waits this long before its first tick.
+/// The minimum pause between two ticks. A tick is a log entry that only carries a timestamp, so
+/// that leases can expire. A new leader waits this long before its first tick. Entries that list
+/// expired leases are spaced by the same pause.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The bounds for the gap between two log timestamps while any lease expires by these timestamps.
-/// The leader aims at the time until the first lease expires, divided by `TICKS_TO_END`.
+/// Some leases expire by the timestamps in log entries, so an idle leader must keep writing
+/// timestamps. It writes one after 1/`TICKS_TO_END` of the time until the next lease expires,
+/// clamped to this minimum and maximum.
 ///
-/// If all members restart, the time since the last timestamp is lost, so leases last up to one gap
-/// longer. A failover loses no such time, because the followers measure it.
+/// If all members restart, the time since the last timestamp is lost, so a lease may last up to one
+/// such gap longer. A failover loses no time, because the followers measure it.
 const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
 const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
@@ -35,8 +37,9 @@ const FULL_DISK_TICK: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct LeaderMaintenanceTimes {
     ticked_at: Time,
-    /// Whether this leader has proposed a tick (an entry that only carries a timestamp) yet. The
-    /// first tick comes early, so that leases age even if every term is short.
+    /// Whether this leader has proposed a tick yet: a log entry that only advances the clock by
+    /// which leases expire. The first tick is proposed soon after the election, or leases would
+    /// never expire while leaders keep changing.
     has_ticked: bool,
     /// The index of the last maintenance entry. The next one waits until this one is applied.
     proposed: Index,
@@ -87,9 +90,11 @@ impl LeaderMaintenanceTimes {
         self.proposed = index;
     }
 
-    /// The minimum pause between ticks (log entries that only carry a timestamp). Ticks let leases
-    /// and pending changes of a replication mode time out. Returns `None` if neither needs a tick,
-    /// or if a recent entry had a timestamp.
+    /// Returns the pause to keep between ticks, or `None` if no tick is needed now.
+    ///
+    /// A tick is a log entry that only advances the log's clock, so that leases and pending changes
+    /// of a replication mode can time out. Leases need no tick while other entries keep that clock
+    /// recent.
     fn clock_interval(&self, replica: &Replica) -> Option<Duration> {
         if replica.state().modes.open_change().is_some() {
             return Some(TICK);
@@ -106,8 +111,9 @@ impl LeaderMaintenanceTimes {
     }
 }
 
-/// The minimum pause between log entries that expire leases or other data. On a full disk it is
-/// longer, to save space. It stays below `FULL_DISK_TICK`, because these entries also free space.
+/// The minimum pause between log entries that expire leases or other data. On a full disk the pause
+/// is longer, because each entry uses up emergency space. It is still shorter than for entries that
+/// expire nothing (`FULL_DISK_TICK`), because expiring data also frees space.
 pub(super) fn expiry_pause(replica: &Replica) -> Duration {
     if replica.raft().is_any_full(replica.now()) { FULL_DISK_TICK / 6 } else { TICK }
 }
@@ -123,13 +129,14 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
     excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
-/// Whether the replies that are stored to answer retried writes with a request id take so much of
-/// the quota that the values in them should be dropped.
+/// Whether the stored replies take too much of the quota, so that the values in them should be
+/// dropped. The replies to writes with a request id are stored to answer retries.
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
-    // Also drop the stored replies' values if the quota is nearly used up and they contribute to
-    // that. Data that expires by itself counts only once it exceeds half of the quota.
+    // The stored replies are also too large if they help to fill a quota that is 7/8 used. They are
+    // part of the self-expiring data (`passing_bytes`), which counts against the quota only where
+    // it exceeds half of it.
     let holds_up =
         || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
@@ -144,14 +151,14 @@ fn due_compaction(replica: &Replica) -> Option<u64> {
     let history = &replica.state().history;
     let keeping @ Keeping { events, .. } = &replica.config().keeping;
     let age = keeping.age_at(replica.raft().version());
-    // Compute how far each limit of the history (age, count, size) requires it to be compacted. The
-    // age limit keeps one extra revision, so that the oldest change within the limit can still be
-    // undone.
+    // For each limit of the history (age, count, size), find the revision to compact up to. For the
+    // age limit, keep one more revision: undoing the oldest kept change needs the state before it.
     let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(age))) - 1;
     let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
     let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
-    // If space is short, compact the older half of the history. If the midpoint is inside a
-    // revision with many changes, such as a large deletion, compact that whole revision.
+    // If the history is too large or a disk is short of space, compact the older half of the
+    // changes. Round up to a whole revision, since one revision can have many changes, such as a
+    // large deletion.
     let half = is_long.then(|| history.nth_from_end(history.len().div_ceil(2))).flatten();
     let by_bytes = half.map(|revision| (revision + 1).min(replica.state().revision));
     let floor = [by_count, by_bytes].into_iter().flatten().fold(by_age, u64::max);

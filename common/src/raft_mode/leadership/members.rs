@@ -20,8 +20,8 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::Time;
 
-/// A learner that lacks more entries than this is not promoted, even on request, because it could
-/// not help to commit anything until it has them (M6).
+/// A learner that is more than this many log entries behind is not promoted to voter, even on
+/// request. It could not help to commit anything until it has caught up (M6).
 const PROMOTE_LAG_MAX: u64 = 1_000;
 
 /// What the leader has to do for an administrative request that passed validation.
@@ -40,11 +40,12 @@ pub(super) enum MembershipChangePlan {
     Leave,
 }
 
-/// Validates an administrative request, and decides what the leader has to do for it.
+/// Validates an administrative request, such as a membership change, and decides what the leader
+/// has to do for it.
 ///
-/// The plan may be to test the new voters first with an empty log entry
-/// ([`MembershipChangePlan::Try`]). The leader then calls this again, with that entry's index as
-/// `trial`.
+/// `trial` is `None` at first. The result may then be [`MembershipChangePlan::Try`]: test that the
+/// new voters can store an empty log entry. After that test, the leader calls this again with the
+/// entry's index as `trial`.
 pub(super) fn plan(
     replica: &Replica,
     now: Time,
@@ -233,10 +234,11 @@ fn check_progress(
     }
 }
 
-/// Returns why a reachable voter would not help to commit writes, as a phrase such as "is stalled".
+/// Returns why a reachable voter could not help to commit writes, as a phrase such as "is stalled".
+/// Returns `None` if it could.
 ///
-/// `trial` is the index of an empty entry that was appended to test the voters. A voter that is
-/// merely slow is reported only if it has not stored that entry.
+/// `trial` is the index of an empty log entry that tests the voters, if one was appended. A voter
+/// that has not stored that entry counts as too slow.
 pub(super) fn voter_obstacle(
     raft: &Raft,
     now: Time,
@@ -247,8 +249,9 @@ pub(super) fn voter_obstacle(
     if progress == MemberProgress::Stalled {
         Some("is stalled")
     } else if !raft.can_store(voter) && raft.check_disks(now).is_ok() {
-        // Report a voter's full disk only if the cluster as a whole still has space. Otherwise the
-        // membership change must be allowed, since removing a member may be the remedy.
+        // A full disk counts against a voter only while the leader and a majority still have space.
+        // Once they don't, it must not block a membership change, because removing a member may be
+        // the fix.
         Some("has a full disk")
     } else if trial.is_none_or(|entry| raft.has_stored(voter, entry)) {
         None

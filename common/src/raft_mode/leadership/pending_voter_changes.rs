@@ -12,9 +12,9 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::Index;
 use crate::time::Time;
 
-/// Before the voters change, a majority of the new voters must store an empty test entry. They get
-/// this long, plus twice the slowest voter's last sync time. The default timeout of a client is
-/// longer than this.
+/// How long a membership change waits for a majority of the new voters to store an empty test
+/// entry. Twice the duration of the slowest voter's last disk sync is added. This value is below a
+/// client's default timeout.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The most voter changes that may wait. Operators make them one at a time, so few ever do.

@@ -6,9 +6,9 @@ use crate::raft_mode::message::Answered;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::{EntryId, Index, Term};
 
-/// This node's proposals that wait for their outcome, by index and term. A proposal stays here even
-/// if its entry is truncated from this node's log, because another node may still commit it. The
-/// entry that is finally committed at its index decides the outcome.
+/// The log entries that this node has proposed and whose outcome is not known yet, by index and
+/// term. A proposal stays here even if it is truncated from this node's log, because another leader
+/// may still commit it. It has failed if a different entry is committed at its index.
 #[derive(Debug, Default)]
 pub(super) struct PendingProposals {
     waiting: BTreeMap<(Index, Term), PendingProposal>,
@@ -45,9 +45,9 @@ impl PendingProposals {
         Some((EntryId { term, index: first_index }, first.remove()))
     }
 
-    /// Removes the proposals that can never be applied, and returns their requesters. Once an entry
-    /// of `term` is committed at `index`, no entry of an earlier term can follow it (Raft §5.4.3,
-    /// Leader Completeness).
+    /// Called with an entry that was just applied. Removes the pending proposals that have a later
+    /// index but an earlier term, and returns their requesters. These can never be committed, since
+    /// terms never decrease along the log (Raft §5.4.3, Leader Completeness).
     pub(super) fn take_outdated(
         &mut self,
         EntryId { term, index }: EntryId,
@@ -69,6 +69,7 @@ impl PendingProposals {
 #[derive(Debug)]
 pub(super) struct PendingProposal {
     pub(super) requester: LeaderRequestOrigin,
-    /// For a configuration entry: the answer to send once it is applied. `None` for a command.
+    /// If this proposal changes the Raft configuration: the answer to send to the requester once it
+    /// is applied. `None` for an ordinary command, whose answer comes from applying it.
     pub(super) change: Option<Box<Answered>>,
 }

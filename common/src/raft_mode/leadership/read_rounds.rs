@@ -14,8 +14,8 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 #[derive(Debug)]
 pub(super) struct QueuedRead(pub(super) LeaderRequestOrigin, pub(super) Option<LeaseRange>);
 
-/// The linearizable reads at the leader, grouped by the round that confirms its leadership for
-/// them.
+/// The linearizable reads that wait until a majority confirms that this node still leads (Raft's
+/// ReadIndex). Reads are batched, so that one round of confirmation serves many.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexRounds {
     queued: Vec<QueuedRead>,

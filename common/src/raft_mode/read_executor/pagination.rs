@@ -17,7 +17,8 @@ use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::raft_mode::compacted_history::PAUSE_MAX;
 use crate::time::Time;
 
-/// The most revisions that are remembered for lists whose next page is expected.
+/// The node remembers the revision of each unfinished paginated list, so that the next page can be
+/// read at it too. This is the most revisions that it remembers.
 const REVISIONS_MAX: usize = 1_024;
 
 /// The most sorted scans whose rows are cached. Each takes 32 bytes per key.
@@ -28,9 +29,11 @@ const SORTED_MAX: usize = 4;
 /// Invariant: both queues are ordered by the time of last use, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PaginationCache {
-    /// For each list whose next page is expected: its time of last use, its revision, and whether
-    /// its last page was empty. After an empty page, the next request has no start key, so only
-    /// this flag tells it from a new list.
+    /// The paginated lists whose next page is expected, as
+    /// `(last use, (revision, last page was empty))`.
+    ///
+    /// A request for a later page is normally recognized by its start key. After an empty page
+    /// there is no such key, so the flag is needed to recognize the request.
     revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<CachedSortedScan>)>,
 }

@@ -10,11 +10,12 @@ use crate::storage::snapshot::Kind;
 const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
 const SEGMENT_BYTES: u64 = 4_096;
 
-/// A test record for the WAL. Its fields are:
-/// - its position in the Raft log, and in causal mode's log; one of them always increases, so that
-///   all records differ;
-/// - an index, if the record holds the entire Raft log after that index;
-/// - its payload.
+/// A test record for the write-ahead log. Its fields are:
+/// 1. A position in the Raft log.
+/// 2. A position in causal mode's log. Each record advances at least one of the two positions, so
+///    no two records are equal.
+/// 3. `Some(index)` if the record stands for a complete copy of the Raft log after `index`.
+/// 4. The payload.
 type WalTestRecord = (u64, u64, Option<u64>, Vec<u8>);
 
 #[derive(Debug, Clone)]
@@ -36,8 +37,8 @@ enum WalCrashTestStep {
 enum ProtocolsInWalCommit {
     One(Kind),
     Both,
-    /// One write to the write-ahead log stores all Raft entries since the last snapshot again, plus
-    /// one entry of causal mode.
+    /// The record rewrites the whole Raft log since the last snapshot. It also has one entry of
+    /// causal mode.
     Anew,
 }
 
@@ -61,7 +62,8 @@ fn step() -> impl Strategy<Value = WalCrashTestStep> {
     ]
 }
 
-/// A log, and its expected content.
+/// The write-ahead log under test, on a simulated disk, and the records that it is expected to
+/// contain.
 struct WalModel {
     disk: MemoryDisk,
     wal: Wal,

@@ -14,9 +14,11 @@ const READ_BYTES: usize = 256 * 1024;
 /// The state of reading a write-ahead log at startup, one segment after another.
 pub(super) struct WalRecovery {
     wal: Wal,
-    /// The torn frame, if one was found. Any data after it means that the log is damaged.
+    /// The WAL frame that a crash left partly written, if one was found. It must be the end of the
+    /// log, so any data after it means corruption.
     torn: Option<TornWalFrame>,
-    /// A segment without a header, if one was found. It is valid only as the last segment.
+    /// A WAL segment whose header was never written, if one was found. Only the last segment may be
+    /// like that; anywhere else it means corruption.
     headerless: Option<HeaderlessSegment>,
     /// The last complete frame of the last segment.
     last_frame: Vec<u8>,
@@ -160,7 +162,8 @@ impl WalRecovery {
 }
 
 impl Wal {
-    /// Passes the payloads of a log that was just opened to `each` once more. Nothing is written.
+    /// Reads the write-ahead log a second time, right after it was opened, and passes each frame's
+    /// payload to `each`. Nothing is written.
     pub(crate) fn read_again(
         &self,
         disk: &impl Disk,

@@ -172,7 +172,8 @@ pub(super) fn acquire(link: &UnixSocketNodeLink, lock: &Lock) -> Result<LockGuar
         };
         match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
             Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner)?, token }),
-            // The lease expired during an outage. Queue for the lock again with a new lease.
+            // The lease expired before the lock was granted, for example during an outage. Queue
+            // for the lock again with a new lease.
             Err(error) if error.is_lease_over() => {}
             Err(error) => return Err(error),
         }

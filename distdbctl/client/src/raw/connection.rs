@@ -31,8 +31,8 @@ pub enum ReceiveError {
 }
 
 impl ReceiveError {
-    /// Converts this into the error of a request to the socket `path`. `timeout` is used only in
-    /// the message.
+    /// Converts this connection failure into the error that the client's caller sees. `path` is the
+    /// node's socket, and `timeout` is used only in the error's text.
     pub fn error(self, path: &Path, timeout: Duration) -> Error {
         let path = path.display();
         let (kind, message) = match self {
@@ -209,8 +209,9 @@ impl Channel for Connection {
                 if written > 0 { Ok(()) } else { self.wait(PollFlags::POLLOUT, Some(deadline)) }
             });
             if let Err(lost) = outcome {
-                // If only the newline is unsent, the node may still execute the request. It never
-                // executes a line that lacks more than that.
+                // Sending failed partway. The node may execute a request that lacks only its final
+                // newline, so the outcome is then unknown. If more is missing, the request is
+                // certainly not executed.
                 let is_complete = sent + 1 >= line.len();
                 return Err((lost, if is_complete { Applied::Unknown } else { Applied::No }));
             }

@@ -12,8 +12,11 @@ pub const SOCKET: &str = "control.sock";
 /// The runtime directory of root, and of the systemd unit.
 pub const SYSTEM: &str = "/run/distdb";
 
-/// Returns the runtime directory: `given` if it is set, else [`SYSTEM`] for root, else `distdb` in
-/// `of_session`, which is the value of `XDG_RUNTIME_DIR`.
+/// Returns the directory in which the nodes' sockets are found. It is the first of these that
+/// applies, or `None` if none does:
+/// 1. `given`, if it is set.
+/// 2. [`SYSTEM`], if the user is root.
+/// 3. `$XDG_RUNTIME_DIR/distdb`, where `of_session` is that variable's value.
 pub fn runtime_dir(
     given: Option<OsString>,
     is_root: bool,

@@ -13,9 +13,9 @@ use crate::raft_mode::responder::RaftResponder;
 use crate::term::Index;
 use crate::time::Time;
 
-/// A new leader must ask the voters when each lease was last renewed. Reads of remaining TTLs wait
-/// this many election timeouts for the answers. After that, they show the full TTL for a lease that
-/// has no answer yet.
+/// How many election timeouts a read of a lease's remaining TTL may wait at a new leader. The
+/// leader must first learn from the voters when the lease was last renewed. If it has not by then,
+/// the read reports the full TTL.
 const READ_WAIT_TIMEOUTS: u32 = 2;
 
 /// A new leader's progress in asking the voters how long ago each lease was renewed. It needs this
@@ -26,8 +26,8 @@ pub(super) struct LeaseAgeRecovery {
     /// The last lease whose renewal time the leader has requested from the voters. The next request
     /// starts after it.
     cursor: Option<(u64, LeaseId)>,
-    /// The open request to the voters about one batch of leases. For each lease, the vector has the
-    /// shortest time since its renewal that a voter has reported, in milliseconds.
+    /// The batch of leases for which a new leader is asking the voters how long ago each was
+    /// renewed. The vector has the lowest answer so far for each lease, in milliseconds.
     page: Option<(OpenLeasePoll, Vec<u64>)>,
     is_complete: bool,
 }
@@ -42,11 +42,12 @@ impl LeaseAgeRecovery {
         !self.is_complete && now < self.awaited_until
     }
 
-    /// Whether a new leader can ask the voters for the renewal times of the next batch of leases.
+    /// Whether a new leader can go on to ask the voters when the next batch of leases was last
+    /// renewed.
     ///
     /// A majority must have answered for the previous batch. The leader must also have applied all
-    /// entries of earlier terms and every change of the voters, because its own record of the
-    /// renewal times is not valid before that.
+    /// entries of earlier terms and the latest membership change. It counts as one of the voters,
+    /// and applying those entries can still change its own record of the renewals.
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
@@ -104,10 +105,11 @@ impl LeaseAgeRecovery {
         }
     }
 
-    /// Sets a lease's deadline after an election. `age` is the shortest time since its renewal that
-    /// a voter has reported; this node's own value is used if it is shorter.
+    /// Sets the deadline of the lease `id` at a new leader: the TTL, counted from the latest
+    /// renewal that this node or a voter knows of. `age` is the time since the latest renewal that
+    /// a voter has reported.
     ///
-    /// A deadline that was already set in this term is kept, because it is newer than any renewal
+    /// Does nothing if this leader has already set a deadline, since that is newer than any renewal
     /// under a former leader.
     fn conclude(
         &self,

@@ -20,19 +20,20 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
-/// The most lease renewals that may wait in the leader's memory. It exceeds the number of requests
-/// that three nodes can have pending. Further renewals go through the Raft log, which has its own
-/// limits.
+/// The most lease renewals that may wait in the leader's memory. Further renewals take the slower
+/// path through the Raft log, which has its own limits. The number is more than the clients of
+/// three nodes can have pending.
 const WAITING_MAX: usize = 65_536;
 
-/// The unanswered lease renewals at the leader, in order of arrival. Each waits for two independent
-/// events:
-/// - The log entries before it are applied, which decides its outcome. It then moves from
-///   `unjudged` to `judged`.
-/// - A majority of the voters acknowledges it. It moves from `unpolled` to `polls` when it is sent
-///   to them, and is then counted in `remembered`.
+/// The lease renewals that the leader has received but not yet answered, in order of arrival. They
+/// bypass the Raft log. A renewal is answered once both of these have happened, in either order:
+/// - The log entries that preceded it are applied, which shows whether it succeeds. It then moves
+///   from `unjudged` to `judged`.
+/// - A majority of the voters has acknowledged it. It is in `unpolled` until it is sent to them,
+///   then in `polls`, and is finally counted in `remembered`.
 ///
-/// Invariant: both groups of fields have the same renewals, in the same order.
+/// Invariant: the fields of the first item and those of the second track the same renewals, in the
+/// same order.
 #[derive(Debug, Default)]
 pub(super) struct PendingLeaseRenewals {
     judged: VecDeque<(LeaderRequestOrigin, Answered)>,
@@ -56,11 +57,11 @@ struct PendingLeaseRenewal {
 }
 
 impl PendingLeaseRenewals {
-    /// Queues `command` if it is a lease renewal that needs no log entry, and returns the lease and
-    /// its TTL. Returns `None` if the command must go through the log.
+    /// Queues `command` if it is a lease renewal that can bypass the Raft log, and returns the
+    /// lease and its TTL. Returns `None` if the command must go through the log.
     ///
-    /// A renewal that would be refused now also goes through the log, because an unapplied entry
-    /// may yet grant its lease.
+    /// An invalid renewal is not refused here, but left to the log: its lease may be granted by an
+    /// entry that is not applied yet.
     pub(super) fn accept(
         &mut self,
         replica: &Replica,
@@ -69,8 +70,8 @@ impl PendingLeaseRenewals {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        // Renewing leases in memory needs cluster version 3. The state can have such leases at a
-        // lower version, if an earlier release restored them from a backup.
+        // Renewals may bypass the log only from cluster version 3 on. `has_unlogged` alone does not
+        // imply that version: an earlier release may have restored such leases from a backup.
         let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
         if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
             return None;
@@ -80,8 +81,9 @@ impl PendingLeaseRenewals {
         let etcd_user = command.etcd_user().cloned();
         let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
-        // A renewal with an idempotency key (`once`) must go through the log, which records the
-        // key. A request id need not be recorded, since renewing twice is harmless.
+        // Bypass the log only if the renewal has no idempotency key (`once`), because only a log
+        // entry can record that key. A request id is no obstacle: it merely detects retries, and
+        // renewing twice is harmless.
         let ttl_ms = state.renewable(&origin, lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
         self.unjudged.push_back(PendingLeaseRenewal { requester, origin, etcd_user, lease, after });
@@ -90,7 +92,8 @@ impl PendingLeaseRenewals {
         Some((lease, Duration::from_millis(ttl_ms)))
     }
 
-    /// The leases with a renewal whose outcome can be decided once the log is applied up to `last`.
+    /// The leases whose queued renewals wait for no log entry beyond the index `last`. Each renewal
+    /// waits until the entries that preceded it are applied.
     pub(super) fn waiting_for(&self, last: Index) -> impl Iterator<Item = LeaseId> {
         self.unjudged
             .iter()

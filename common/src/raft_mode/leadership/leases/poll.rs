@@ -21,8 +21,8 @@ pub(super) struct OpenLeasePoll {
 }
 
 impl OpenLeasePoll {
-    /// Sends `question` about `leases` to the voters. Increments the counter `last`, and uses it as
-    /// the message's sequence number.
+    /// Starts a poll of the voters: asks them to record, or to report, the renewals of `leases`.
+    /// `last` is the sequence number of the previous poll, and is incremented for this one.
     pub(super) fn begin(
         last: &mut u64,
         question: LeaseQuestion,
@@ -35,9 +35,9 @@ impl OpenLeasePoll {
         let message = LeasePoll { term: Term(raft.term()), number: *last, question, leases };
         let answered = BTreeSet::from([out.replica().config().node]);
         let poll = Self { message, answered, begun_at: now, sent_at: now };
-        // Skip the voters that have not answered for an election timeout, so that messages don't
-        // pile up on their connections. A leader that still awaits a voter's first answer skips
-        // none.
+        // Skip the voters that have been silent for an election timeout, so that messages don't
+        // pile up on their connections. A newly elected leader may not have heard from its voters
+        // yet, so it sends to all of them.
         poll.send(|voter| raft.is_heard(now, voter) || raft.is_yet_to_hear(now), out);
         poll
     }

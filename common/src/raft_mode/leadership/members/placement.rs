@@ -65,9 +65,9 @@ pub(super) fn prefer_zone(
     Ok(MembershipChangePlan::Configure(next, answer(true)))
 }
 
-/// Plans `member_swap`, which exchanges a voter for an observer (a non-voting member). One log
-/// entry promotes the observer and marks the voter as outgoing. After that, the leader, or its
-/// successor, demotes the outgoing voter.
+/// Plans a `member_swap` request, which makes a voter and an observer (a non-voting member) trade
+/// roles. This takes two configuration entries. The first promotes the observer, and names the
+/// voter to demote. The second demotes that voter, even if the leader has changed in between.
 pub(super) fn swap(
     replica: &Replica,
     now: Time,
