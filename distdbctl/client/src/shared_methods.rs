@@ -8,8 +8,9 @@ use distdb_protocol::ops::request::{Call, Request};
 
 use crate::key_value::invalid;
 
-/// Defines the single-request methods inside the `impl` of a client, which must have a method
-/// `request`. The tokio client passes `async; .await`, and the blocking client only `;`.
+/// Defines `get`, `put` and the other one-request methods once for both the blocking and the tokio
+/// client. Invoke it inside an `impl` that has a method `request`: `methods!(;)` generates blocking
+/// methods, and `methods!(async; .await)` async ones.
 macro_rules! methods {
     ($($async:ident)?; $($await:tt)*) => {
         /// Returns the entry for `key`, or `None` if the key does not exist.
@@ -142,9 +143,9 @@ impl SharedSession {
         Self(config.has_session.then(Default::default))
     }
 
-    /// Tells the node, in `call`, how new the data was that this client has seen, so that the
-    /// answer is at least as new. Returns `true` if it did; the caller must then pass the call's
-    /// outcome to [`Self::record`].
+    /// Adds to `call` how recent the data is that this client has already seen, so that the node
+    /// won't answer with older data. Returns `false` if sessions are off or don't apply to the
+    /// request. After `true`, the caller must pass the call's outcome to [`Self::record`].
     pub(crate) fn prepare(&self, call: &mut Call) -> bool {
         let seen = self.0.as_ref().filter(|_| session::concerns(&mut call.request));
         seen.inspect(|seen| lock(seen).tell(&mut call.request)).is_some()

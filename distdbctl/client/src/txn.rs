@@ -72,14 +72,14 @@ impl Txn {
         self
     }
 
-    /// Protects the transaction with a fencing token.
-    ///
-    /// If the lock has passed from the holder of `token` to a later holder, neither branch is
-    /// applied, and the transaction fails as a write with [`Put::fence`] does. This needs cluster
+    /// Protects the transaction with `token`, the fencing token of a lock. This needs cluster
     /// version 3.
     ///
-    /// A fence on a `Put` or a nested `Txn`, in either branch, also protects the whole transaction.
-    /// A transaction with different tokens is refused.
+    /// If the lock has since passed to a later holder, neither branch is applied. The transaction
+    /// then fails with the same error as a write with [`Put::fence`].
+    ///
+    /// A token on any `Put` or nested `Txn` inside the transaction also protects all of it,
+    /// whichever branch runs. If these tokens are not all equal, the transaction is refused.
     pub fn fence(mut self, token: u64) -> Self {
         self.requirements.fences.push(token);
         self
@@ -116,12 +116,12 @@ impl Txn {
     }
 }
 
-/// The options of a transaction's operations that decide which kind of protocol request must carry
-/// the whole transaction.
+/// The features that a transaction uses anywhere inside it: key ranges and fencing tokens. They
+/// decide whether it is sent as a `txn`, `transact` or `transact_fenced` request.
 #[derive(Debug, Clone, Default)]
 struct TxnRequirements {
-    /// Whether any operation selects a range of keys by its start and end. The simple `txn` request
-    /// is then not used.
+    /// Whether any operation in the transaction gives a key range by its start and end. If so, the
+    /// transaction is never sent as `txn`, the most limited of the protocol's transaction requests.
     has_bounds: bool,
     fences: Vec<u64>,
 }

@@ -17,9 +17,10 @@ use crate::key_value::{to_key, to_prefix, value_bytes};
 /// To miss no change between a list and a watch, start the watch at the list's revision plus one,
 /// with [`Watch::from`].
 ///
-/// Causal and broadcast mode keep no history. After a reconnection, a watch of keys in these modes
-/// delivers each key that differs from what it has delivered before. To keep a complete copy of
-/// such keys, skip the list, and start the watch at revision 1.
+/// Keys in causal or broadcast mode have no history, so missed changes can't be replayed. After a
+/// reconnection, the watch instead delivers each such key that differs from what it last delivered.
+/// To mirror these keys, don't list them first: start the watch at revision 1, and it begins with
+/// their current values.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Watch(Result<admin::Watch, Error>, Option<Span>);
@@ -40,7 +41,8 @@ impl Watch {
         Self::span(crate::txn::between(start, end))
     }
 
-    /// Describes a watch of the keys in raft mode in `span`. Binary keys are escaped in its events.
+    /// Describes a watch of the key range `span`, covering only keys in raft mode. In its events,
+    /// keys that are not text appear in escaped form.
     #[doc(hidden)]
     pub fn span(span: Span) -> Self {
         Self(Ok(admin::Watch::new(span.cover())), Some(span))
@@ -121,9 +123,10 @@ impl Event {
 pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
-    /// A read that the client must send before the watch continues. It is set when the node is
-    /// behind the revision that the watch has seen. The node rejects the read as a bad request if
-    /// the cluster never had that revision, and the watch then fails.
+    /// A pending read that finds out why the node is at an older revision than this watch has
+    /// already seen. The client must send it before the watch continues. If the node is just
+    /// lagging, the watch waits. If the cluster was restored from an older backup, the read gets
+    /// `BadRequest`, and the watch fails.
     pub(crate) check: Option<Request>,
     pub(crate) is_current: bool,
     pub(crate) has_failed: bool,
@@ -134,8 +137,8 @@ impl WatchSubscription {
         Self { watches, selection, check: None, is_current: true, has_failed: false }
     }
 
-    /// Handles an event of the watch's state machine. Returns the changes for the user, if it has
-    /// any.
+    /// Updates the subscription's state for `event`. Returns `Some` only if the event carries key
+    /// changes to deliver to the user.
     pub(crate) fn on_event(&mut self, event: watch::Event) -> Option<Changes> {
         use watch::Event::{Begun, Behind, Interrupted, Progress, Responding, Silent};
         match event {
@@ -151,9 +154,10 @@ impl WatchSubscription {
         None
     }
 
-    /// Handles the outcome of `self.check`, the read that tests whether the cluster ever had the
-    /// revision that the watch has seen. `BadRequest` means that it didn't, and fails the watch.
-    /// After any other error the node may just be lagging or cut off, so the watch keeps waiting.
+    /// Handles the reply to `self.check`, a read that is sent when the node is at an older revision
+    /// than the watch has seen. `BadRequest` fails the watch: the cluster doesn't have that
+    /// revision, as after a restore from an older backup. Other errors are ignored, because the
+    /// node may just be lagging or cut off.
     pub(crate) fn on_checked<T>(&mut self, outcome: Result<T, Error>) -> Result<(), Error> {
         self.check = None;
         outcome

@@ -42,10 +42,11 @@ pub(crate) struct CliArgs {
 /// Why a command line is not run.
 #[derive(Debug)]
 pub(crate) enum ArgsError {
-    /// clap's error: either a usage mistake, or the version text that `--version` requests.
+    /// clap has refused the command line. clap also returns `--version` as an error, which then
+    /// holds the version text.
     Parser(clap::Error),
-    /// The command belongs to another tool, or lacks its group (`invite` for `member invite`). The
-    /// error says what to type instead.
+    /// The user typed another tool's command, or a subcommand without its parent (`invite` instead
+    /// of `member invite`). The error says what to type instead.
     ForeignCommand(CliError),
 }
 
@@ -177,14 +178,15 @@ fn help_args(words: &[OsString]) -> HelpArgs {
     HelpArgs { topic, is_short: words.iter().all(|word| word != "--help") }
 }
 
-/// Parses the lines of a batch: one command at a time, without the global flags.
+/// Parses the commands in the input of `distdbctl batch`, one at a time. It doesn't accept
+/// distdbctl's global flags.
 #[derive(Debug)]
 pub(crate) struct CommandParser {
     /// clap's definition of the commands. It is reused, because building it takes much longer than
     /// parsing a line.
     definition: clap::Command,
-    /// The distinct warnings about the batch lines parsed so far. Those from the index
-    /// `warnings_taken` on have not been returned by `take_warnings` yet.
+    /// The warnings about the batch lines parsed so far, without duplicates. `take_warnings` has
+    /// already returned the first `warnings_taken` of them.
     warnings: Vec<String>,
     warnings_taken: usize,
 }
@@ -235,7 +237,8 @@ impl CommandParser {
         if matches.is_err()
             && let Some(translation) = translation::translate(&words)
         {
-            // A batch prints no hints, so the hint becomes part of the message.
+            // `distdbctl batch` prints only an error's message, so append the error's hint (what to
+            // type instead) to the message.
             let with_inline_hint = |error: CliError| {
                 CliError::usage(format!("{error}; {}", error.hint.as_deref().unwrap_or("")))
             };

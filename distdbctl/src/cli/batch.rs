@@ -60,8 +60,8 @@ pub(crate) fn batch(
         }
         Ok(())
     });
-    // If the batch was aborted, its error says only whether the unanswered lines were applied. If
-    // an answered line had an unknown outcome, make the error say "unknown" too.
+    // `ended` is an error if the batch was aborted. Its `applied` status covers only the requests
+    // that got no answer. Change it to "unknown" if any answered request had an unknown outcome.
     ended.map_err(
         |error| if has_unknown_outcome { error.applied(Applied::Unknown) } else { error },
     )?;

@@ -64,8 +64,8 @@ pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliE
     output.bytes(script.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
-/// Prints the completions for the last of `words`. Exits with 1 if that word is neither a key nor a
-/// node name.
+/// Prints shell completions for the last of `words`, the command line typed so far. Only keys and
+/// node names are completed; for any other argument, the exit code is 1.
 pub(crate) fn complete(
     mut words: Vec<String>,
     output: &mut CliOutputStreams,
@@ -145,9 +145,9 @@ fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError
         );
         words.extend(last);
     }
-    // The time or size limit was reached before all keys were read. A shell inserts the common
-    // prefix of all completions, which could rule out unread keys. These two extra entries keep the
-    // common prefix at what was typed.
+    // The list of completions is incomplete, because the time or size limit was reached. The shell
+    // would insert the common prefix of this partial list, which the missing keys may not share.
+    // Add two dummy entries whose common prefix is just the typed text, so that it inserts nothing.
     words.extend([typed.to_owned(), format!("{typed}...")]);
     Ok(words)
 }

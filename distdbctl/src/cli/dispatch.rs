@@ -21,8 +21,9 @@ use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 use crate::tools::{bench, check, top, trace};
 
-/// Whether the command runs unattended, so that its work must not block on printing messages. All
-/// other commands wait for a slow reader, such as a pager.
+/// Whether the command typically runs unattended, like `lock` or `backup --follow`. Such a command
+/// must keep working if stderr is blocked, so its messages are queued or dropped. Other commands
+/// wait until stderr accepts the message.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others print their results")]
 pub(crate) fn is_service(args: &CliArgs) -> bool {
     match &args.command {
@@ -123,16 +124,17 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
     }
 }
 
-/// Rewords the error that `queue` gets if one of its keys is not in raft mode. The node's message
-/// covers only the one refused request, but a queue needs all its keys in raft mode.
+/// Replaces the node's `ModeMismatch` error with advice for the `queue` command: all keys of a
+/// queue must be in raft mode. The node's own message would describe only the one request that it
+/// refused.
 fn advise_raft_mode(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::ModeMismatch) {
         return error;
     }
     let message = "a queue needs all its keys in raft mode".to_owned();
     let error = CliError { message, ..error };
-    // Keep the node's hint if the cluster was created in broadcast mode. Such a cluster refuses
-    // every `mode` command, so the hint below would not help.
+    // Don't advise `distdbctl mode set` if the cluster was created in broadcast mode, because such
+    // a cluster refuses every `mode` command. Keep the node's own hint instead.
     if error.hint.as_deref().is_some_and(|hint| hint.contains("created in broadcast mode")) {
         return error;
     }

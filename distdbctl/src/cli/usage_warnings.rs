@@ -31,8 +31,9 @@ use crate::term::output::CliOutputStreams;
 /// The timeout for the extra request that asks a local node whether a usage warning applies.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The warnings that may apply to a valid but suspicious command line. At most one is printed
-/// before the command runs, and one after it: the first whose conditions hold.
+/// The candidate warnings for a command line that is valid but probably a mistake. Only the first
+/// candidate whose conditions hold is printed. That choice is made twice: before the command runs,
+/// and after it.
 pub(crate) struct UsageWarnings<'a> {
     all: Vec<UsageWarning>,
     globals: GlobalFlags,
@@ -78,8 +79,8 @@ impl<'a> UsageWarnings<'a> {
     pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
         let globals = args.globals.clone();
         let is_interactive = output.is_terminal() && !output.is_json();
-        // Confirming a warning may need an extra request to the node. With `--host`, that costs
-        // another ssh login, so fewer warnings are checked.
+        // Some warnings need an extra request to the node, for example to see whether a key exists.
+        // With `--host`, that costs another ssh login, so fewer warnings are checked.
         let setting =
             rules::UsageWarningContext { is_interactive, is_local: globals.host.is_none() };
         let mut all = Vec::new();
@@ -139,8 +140,8 @@ impl UsageWarning {
     }
 }
 
-/// Sends the extra reads that confirm a usage warning, such as whether any key has a prefix. It
-/// never retries, and its reads are not recorded in the user's session.
+/// Queries the node to find out whether a usage warning applies, for example whether any key has a
+/// given prefix. It never retries, and leaves the user's `--session` file unchanged.
 struct UsageWarningProbe<'a> {
     globals: &'a GlobalFlags,
     client: Option<CliNodeClient>,

@@ -59,8 +59,8 @@ pub struct Link<T: Transport> {
     channel: Option<T::Channel>,
     /// Answers to pipelined requests that have arrived, but have not been taken yet.
     answers: Answers,
-    /// Whether the last request that was sent may have taken effect. If its answer is lost, the
-    /// error reports this.
+    /// Whether the request that this link sent last may have changed data. If the connection then
+    /// fails, the returned error carries this status, so the caller knows if a retry is safe.
     applied: Applied,
     /// The request ids, shared with the links from [`Link::another`]. A new client id for each link
     /// would be costly, because nodes remember each one for minutes.
@@ -194,10 +194,10 @@ impl<T: Transport> Link<T> {
     }
 
     /// Sends several calls in one write, without retries, and returns the answer lines in the order
-    /// of the calls.
+    /// of the calls. The timeout restarts for each answer.
     ///
-    /// The timeout restarts for each answer. Nothing is read until all calls are sent, so there
-    /// must be no more calls than the node reads ahead.
+    /// Pass no more calls than a node accepts unanswered on one connection. No answer is read until
+    /// all calls are sent, so sending more could stall.
     pub fn ask_all(&mut self, calls: Vec<Call>) -> Result<Vec<Vec<u8>>, Error> {
         let ids = 0..calls.len() as u64;
         let mut lines = Vec::new();
@@ -353,8 +353,9 @@ impl<T: Transport> Link<T> {
         self.on_sent(outcome, call.request.may_change() && !self.policy.is_lasting)
     }
 
-    /// Sends an encoded line without waiting for its answer. `may_change` says whether the request
-    /// can change data, which decides the `applied` status of an error.
+    /// Sends an encoded request line without waiting for its answer. Set `may_change` if the
+    /// request can change data. If the connection fails, the error then says whether it may have
+    /// been applied.
     pub fn send_line(
         &mut self,
         line: &[u8],
@@ -447,8 +448,8 @@ pub(crate) fn open_any<C>(
         match open(&sockets[*at]) {
             Err(error) if Awaits::Anyone.is_worth_it(&error) => {
                 *at = (*at + 1) % sockets.len();
-                // If all sockets fail, prefer to report "no daemon", which may be temporary, over
-                // "unknown node name".
+                // Remember an error to return if no socket opens. "No daemon" (`is_known`) takes
+                // priority over "unknown node name", because a stopped daemon may come back.
                 let is_known = Awaits::Known.is_worth_it(&error);
                 absent = Some(absent.filter(|_| !is_known).unwrap_or(error));
             }

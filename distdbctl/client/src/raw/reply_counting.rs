@@ -15,8 +15,8 @@ use crate::raw::connection::{ReceiveError, write_ready, zero_if_retryable};
 /// tell success from failure, and to read the error code.
 const HEAD_BYTES_MAX: usize = 4 * 1024;
 
-/// The prefixes of a successful reply to a request without an id, or with the id 0. Only replies
-/// that match neither are parsed.
+/// How a successful reply begins, if its request had no id or the id 0. A reply that begins like
+/// this is counted as a success without parsing its JSON.
 const SUCCESS_PREFIXES: [&[u8]; 2] = [br#"{"ok":true"#, br#"{"id":0,"ok":true"#];
 
 /// Marks the line that ends a watch. A key or value can't match, because JSON escapes its quotes.
@@ -29,8 +29,8 @@ const WATCH_END: &[u8] = br#""end":true"#;
 #[derive(Debug)]
 pub struct ReplyCountingConnection {
     stream: UnixStream,
-    /// How many bytes of the requests given to `send` have been written to the socket; `None` once
-    /// all are written.
+    /// The progress of a partial socket write: how many bytes of the buffer passed to `send` are
+    /// written so far. `None` if nothing is left to write.
     sent: Option<usize>,
     unanswered: u64,
     /// The start of a reply whose end has not arrived yet.
@@ -67,7 +67,8 @@ impl ReplyCountingConnection {
         self.sent.is_none()
     }
 
-    /// Begins to send `lines`, which are `count` requests without an id or with the id 0.
+    /// Writes as much of `lines` as the socket takes without blocking; `send_rest` writes the
+    /// remainder. `lines` must hold `count` requests, each without an id or with the id 0.
     pub fn send(&mut self, lines: &[u8], count: u64) -> Result<(), ReceiveError> {
         self.unanswered += count;
         self.sent = Some(0);
@@ -105,12 +106,12 @@ impl ReplyCountingConnection {
         Ok(replies)
     }
 
-    /// Reads from the socket once, and counts the key changes and the ended watches in the bytes
+    /// Reads from the socket once, and counts the key changes and the ended watches in what was
     /// read.
     ///
-    /// Every line that does not end a watch counts as a change. So the watches must have started,
-    /// and must not send progress reports. A watch's last line may be miscounted as a change if it
-    /// is split between two reads.
+    /// Lines are not parsed: each one counts as a change unless it has the end-of-watch marker. So
+    /// the watches' initial replies must have been read already, and progress reports must be off.
+    /// A watch's final line may be miscounted as a change if it is split between two reads.
     pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<CountedWatchLines, ReceiveError> {
         let bytes = self.read(buffer)?;
         let ends = memmem::find_iter(bytes, WATCH_END).count() as u64;

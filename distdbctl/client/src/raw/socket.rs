@@ -52,10 +52,13 @@ impl SocketOpenError {
     }
 }
 
-/// Connects to the socket at `path`, checks who serves it, and returns a non-blocking stream.
+/// Connects to the daemon's socket at `path`, and returns a non-blocking stream. Fails unless the
+/// daemon runs as a trusted user:
 ///
-/// The daemon may run as root, as the client's own user, or as `daemon_user`. If that is `None`, it
-/// may also run as `distdb`, or as the user to whom root has given the socket's directory.
+/// - root or the client's own user;
+/// - `daemon_user`, if it is given;
+/// - without `daemon_user`: the user `distdb`, or a user whom root has made the owner of the
+///   socket's directory.
 pub fn open(
     path: &Path,
     daemon_user: Option<&str>,
@@ -74,13 +77,12 @@ pub fn open(
     if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
 }
 
-/// Holds back a write request while the daemon at `path` replays its log at startup. The write
-/// could otherwise time out unread in the socket's buffer, and the client would not know whether it
-/// will be applied. Other requests are not held back.
+/// Returns how long to sleep before asking again whether `request` may be sent, or `None` to send
+/// it now.
 ///
-/// Returns how long to sleep before calling this again, or `None` if the request may be sent. The
-/// caller must keep its connection open meanwhile, because closed connections would fill the
-/// daemon's listen queue.
+/// Only writes wait, and only while the daemon at `path` replays its log at startup. The daemon
+/// reads no requests then, so a write could time out with an unknown outcome. Keep the connection
+/// open while sleeping: closed connections would fill the daemon's listen queue.
 ///
 /// Fails instead of waiting if the deadline is near, or if another of the `sockets` may accept the
 /// write.
@@ -136,14 +138,16 @@ fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == geteuid().as_raw()
 }
 
-/// Whether the socket is in a directory that only a trusted user (root or our own user) can have
-/// given to `uid`. If so, a daemon that runs as `uid` is trusted too.
+/// Whether a daemon that runs as `uid` can be trusted because root (or our own user) must have made
+/// `uid` the owner of the socket's directory.
 ///
-/// The check looks at the topmost directory in the path whose owner is not trusted:
+/// Take the topmost directory in the socket's path that belongs to neither root nor us. All of this
+/// must hold:
 ///
-/// - It must belong to `uid`.
-/// - Its parent must not be writable by group or others: in /tmp, anybody can create a directory.
-/// - It must be the socket's parent or grandparent, because a starting daemon checks those two.
+/// - It belongs to `uid`.
+/// - Its parent is not writable by group or others. In a place like /tmp, `uid` could have created
+///   the directory itself.
+/// - It is the socket's parent or grandparent, the two directories that a daemon checks at startup.
 fn is_directory_given_to(socket: &Path, uid: u32) -> bool {
     let socket = std::path::absolute(socket).unwrap_or_default();
     let ancestors =

@@ -21,10 +21,11 @@ use crate::tokio::{Client, Link};
 ///
 /// Dropping a `Lease` revokes it in the background, which removes the keys that are attached to it.
 ///
-/// If the runtime shuts down first, as at the end of `main`, the shutdown blocks until the lease is
-/// revoked. So does a drop outside a runtime. This wait is limited by the client's timeout, and is
-/// skipped if no daemon runs. `std::process::exit` does not wait, so call [`Lease::revoke`] before
-/// it.
+/// If the runtime shuts down before that is done, as at the end of `main`, the shutdown blocks
+/// until the lease is revoked. Dropping a `Lease` outside a runtime blocks too. Both wait at most
+/// for the client's timeout, and not at all if no daemon runs.
+///
+/// `std::process::exit` does not wait for the revocation, so call [`Lease::revoke`] first.
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {

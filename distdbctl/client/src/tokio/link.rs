@@ -27,8 +27,8 @@ impl NodeLineReader {
     /// reading and the writing half.
     pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
         let local = UnixSocketTransport(config.clone());
-        // This call does not stall the runtime: a Unix socket connects at once, and if its
-        // listener's queue is full, the immediate deadline makes it time out.
+        // This blocking connect does not stall the runtime, because its deadline is now. A Unix
+        // socket either connects at once or, if the listener's queue is full, times out at once.
         let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
         let stream = opened.map_err(|error| match error.code() {
             Some(ErrorCode::Timeout) => Failure::new(ErrorCode::Overloaded, error.message()).into(),

@@ -18,8 +18,8 @@ use crate::raw::{Deadline, ReceiveError};
 use crate::shared_methods::lock;
 use crate::tokio::link::NodeLineReader;
 
-/// The most unanswered requests on a connection. It stays below [`OUTSTANDING_MAX`], at which the
-/// node stops reading.
+/// The most unanswered requests that the client allows on one connection. It is below
+/// [`OUTSTANDING_MAX`], the number at which the node stops reading from the connection.
 const IN_FLIGHT_MAX: usize = OUTSTANDING_MAX - 24;
 
 /// If requests wait this long without any answer, the client switches to another node, if it has
@@ -76,8 +76,9 @@ impl RequestMultiplexer {
         lock(&self.shared.state).refusal.clone()
     }
 
-    /// Whether requests have waited [`SILENCE_MAX`] without any answer. Timeouts alone would not
-    /// reveal a hung node if callers drop their futures early.
+    /// Whether the node seems hung: requests are pending, and it has answered none for
+    /// [`SILENCE_MAX`]. Request timeouts can't detect this reliably, because callers may drop their
+    /// futures before the timeouts fire.
     pub(super) fn is_silent(&self) -> bool {
         lock(&self.shared.state).silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX)
     }
@@ -86,8 +87,9 @@ impl RequestMultiplexer {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Sends `line`, a request with the id `id`, and waits for its answer. An error also says
-    /// whether the node may have received the request.
+    /// Sends `line`, a request with the id `id`, and waits for its answer. In an error, `Applied`
+    /// is `No` if the request was never queued for sending, and `Unknown` if the node may have
+    /// received it.
     pub(super) async fn exchange(
         &self,
         id: u64,

@@ -22,9 +22,9 @@ use crate::tokio::multiplexer::RequestMultiplexer;
 #[derive(Debug)]
 pub(super) struct ConnectionPool {
     pub(super) config: Config,
-    /// Until this deadline, dropping a lease does not block to revoke it. It is set when such a
-    /// blocking revocation fails. Otherwise a program that drops many leases while the cluster has
-    /// no quorum would wait for one timeout per lease.
+    /// Until this deadline, dropping a lease skips the blocking request that would revoke it. The
+    /// deadline is set after one such request has failed. Without it, a program that drops many
+    /// leases while the cluster has no quorum would block for one timeout per lease.
     pub(super) skip_revocations_until: Mutex<Option<Deadline>>,
     current: Mutex<ActivePoolConnection>,
     /// The request id generators that are not in use; each has its own client id.
@@ -106,8 +106,9 @@ impl ConnectionPool {
         }
     }
 
-    /// Handles the outcome of an attempt at the node `at`, and switches nodes if that one has
-    /// failed. Returns the pause before the next attempt, if one is needed.
+    /// Returns how long to sleep before retrying a request (`None`: no sleep), or the request's
+    /// final error. `step` is the outcome of its last attempt, on the node with the index `at`. If
+    /// that node has failed, later requests go to the next node.
     fn pause_after<R>(
         &self,
         step: Step<R>,

@@ -10,8 +10,8 @@ use crate::formats::excerpt::excerpt;
 /// is more likely a passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;
 
-/// How many characters, not counting leading dashes, a usage error shows of an argument that may be
-/// a secret. Five are enough to show the `-----BEGIN` of a PEM key.
+/// A usage error cuts an argument that may be a secret to this many characters, plus any leading
+/// dashes. With five, a PEM key is still recognizable by its `-----BEGIN`.
 const SHOWN_CHARS: usize = 5;
 
 /// The longest invalid flag value that a usage error repeats in full. No duration, time, address or

@@ -173,9 +173,9 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     }
 }
 
-/// Prevents a translated line such as `put KEY --debug` from running, and shows it as a suggestion
-/// instead. The translation has dropped the flag after the key, but the user may have meant it as
-/// the value. Without it, the command would read the value from stdin.
+/// Refuses to run a translated command such as `put KEY --debug`, and only suggests it to the user.
+/// Translation drops etcdctl's `--debug`, but the user may have meant that word as the value. The
+/// remaining `put KEY` would read its value from stdin instead.
 fn suggest_if_value_lost(line: &mut RewritableCommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();

@@ -5,8 +5,8 @@ use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
 
-/// The threshold for warning about a duration without a unit, for arguments that are usually below
-/// a second. Such a number counts as seconds, but from this value on, the user probably meant
+/// A duration without a unit counts as seconds. If an argument that is usually below a second gets
+/// such a number, and it is at least this large, distdbctl warns that the user probably meant
 /// milliseconds.
 const BARE_SECONDS_MIN: u64 = 10;
 

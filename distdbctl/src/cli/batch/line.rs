@@ -23,11 +23,11 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::OutputFormat;
 use crate::term::output::CliOutputStreams;
 
-/// How to print the reply to one line of a batch. If the line lists keys, the variant also holds
-/// its request, which is needed to detect a truncated reply.
+/// How to print the node's reply to one input line of `distdbctl batch`. Each variant's `Request`
+/// is `Some` only for a request that lists keys, and is used to warn if the list was truncated.
 pub(super) enum BatchReplyFormat {
-    /// The line was a distdbctl command rather than JSON. Print the warnings in the `Vec`, and then
-    /// the reply in that command's output format.
+    /// The batch line was a distdbctl command such as `get KEY`, not JSON. Holds the decoder that
+    /// formats the reply, the warnings to print before it, and the request if it lists keys.
     Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
     /// The line was a JSON request: print the reply as JSON, with the line's original id.
     Line(Option<Id>, Option<Box<Request>>),
@@ -77,7 +77,7 @@ struct TxnVerdict {
 }
 
 impl BatchReplyFormat {
-    /// Prints the result of the line that `reply` answers.
+    /// Prints `reply`, the node's answer to one line of a batch, and returns that line's exit code.
     pub(super) fn print(
         self,
         reply: &[u8],

@@ -9,8 +9,9 @@ use crate::support::{operands, prefix_warnings};
 use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// How many `delete --prefix` lines of a batch are checked for a mistaken prefix. Each check is an
-/// extra request that stalls the batch, and a batch may have thousands of such lines.
+/// Only this many `delete --prefix` lines per batch are checked for a prefix that matches more keys
+/// than intended. Each check queries the node and stalls the batch, which may have thousands of
+/// such lines.
 const CHECKED_DELETES_MAX: usize = 16;
 const CHECKED_RULES_MAX: usize = 16;
 

@@ -22,7 +22,8 @@ use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// The size limit of one command in a batch. A `put` can hold two values (the new one and
-/// `--if-value`), and shell quoting can make each five times as long. The rest is a margin.
+/// `--if-value`), and shell quoting can make each five times as long. That needs 10 times the value
+/// limit; 16 leaves a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 
 /// Reads the commands of a batch from a file or stream, and yields their requests.
@@ -118,9 +119,10 @@ impl BatchScript {
         let is_json = matches!(open.form, BatchCommandSyntax::Request(..));
         let (parsed, is_end_ambiguous) = match open.form {
             BatchCommandSyntax::Request(json, nesting) => {
-                // Decide whether this request may continue on the next lines. If it has a value and
-                // its brackets are still open, an unescaped quote may have ended the value early.
-                // The next lines could then be the rest of the value, and must not run as commands.
+                // Detect a JSON request that seems cut off in its `"value"`: its brackets are still
+                // open, perhaps because an unescaped quote ended the string early. The following
+                // lines could be the rest of that value. So if the request fails to parse, the
+                // batch stops instead of running them as commands.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)
@@ -149,8 +151,9 @@ impl BatchScript {
                 .note(&format!("warning: line {line}: {warning}"));
         }
         match parsed {
-            // Quoting and JSON encoding make a request at most six times as long as its command. So
-            // the exact size is checked only for commands above an eighth of the limit.
+            // Refuse a request that exceeds the protocol's line limit. Encoding makes a command at
+            // most six times as long, so a command below an eighth of the limit needs no exact
+            // check.
             Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let error = at_line(open.first_line, why);
@@ -222,7 +225,7 @@ impl PartialBatchCommand {
 }
 
 /// Whether the request exceeds the protocol's line limit, which would make the node close the
-/// connection. For a command, 64 bytes are reserved for the id and timeout that are added later.
+/// connection. An `Asked::Command` still lacks its id and timeout, so 64 bytes are added for those.
 fn is_too_long(outgoing: &Asked) -> bool {
     match outgoing {
         Asked::Command(call) => call.to_line().len() + 64 > LINE_BYTES_MAX,

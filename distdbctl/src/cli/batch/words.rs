@@ -12,14 +12,16 @@ pub(super) struct ShellWords {
     /// Whether the next byte continues the last word.
     is_in_word: bool,
     quote: Option<QuoteState>,
-    /// The word index and byte offset of each CR that belongs to a CRLF inside quotes.
+    /// The positions, as (index in `words`, byte offset), of the CRs of line breaks inside quotes.
+    /// `finish` removes these CRs if the input uses CRLF line endings.
     quoted_crs: Vec<(usize, usize)>,
     has_odd_quote: bool,
     /// Whether the quote character that opened the current quoted text was probably meant as
     /// punctuation, like the apostrophe in `it's`.
     is_punctuation: bool,
-    /// Whether a quoted value has just ended. The third word and later ones count as values, as in
-    /// `put KEY 'VALUE'`. More text after it suggests that the value had an unescaped quote.
+    /// Whether the parser has just passed the closing quote of a value, as in `put KEY 'VALUE'`.
+    /// Unquoted text after that, other than a flag, suggests that a quote inside the value was not
+    /// escaped. Any word from the third on counts as a value.
     is_after_value: bool,
 }
 
@@ -30,7 +32,8 @@ enum QuoteState {
     Dollar,
 }
 
-/// Why the end of a command can't be known.
+/// A shell-syntax mistake in a batch's input that makes it impossible to tell where the current
+/// command ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ShellSyntaxError {
     #[error("an apostrophe opens a quote; write \\' or put the word in double quotes")]
@@ -60,9 +63,9 @@ impl ShellWords {
                 (None, _) if rest.len() <= blanks => break,
                 (None, b'\r') if end.is_empty() => return Err(ShellSyntaxError::CarriageReturns),
                 (None, b'#') if !self.is_in_word => {
-                    // Skip a `#` comment. If the line has no newline, stop at the first CR: the
-                    // input may use CR line endings, which the match arm above must see to report
-                    // them.
+                    // Skip a `#` comment. If there is no LF, the input may use bare CRs as line
+                    // endings. Then skip only up to the first CR, so that the next iteration
+                    // reports the error `CarriageReturns`.
                     let length = memchr::memchr(b'\r', rest).filter(|_| end.is_empty());
                     &rest[length.unwrap_or(rest.len())..]
                 }
@@ -101,8 +104,8 @@ impl ShellWords {
         self.has_odd_quote
     }
 
-    /// Returns the words. If the file has CRLF line endings, a CRLF inside quotes becomes a
-    /// newline; in other files, the CR is kept as data.
+    /// Returns the command's words. `is_crlf` says that the input has CRLF line endings; a CRLF
+    /// inside quotes is then reduced to LF. Otherwise its CR is kept as data.
     pub(super) fn finish(mut self, is_crlf: bool) -> Vec<Vec<u8>> {
         let mut quoted_crs = self.quoted_crs.iter().filter(|_| is_crlf).peekable();
         for (index, word) in self.words.iter_mut().enumerate() {
@@ -199,8 +202,9 @@ impl ShellWords {
 /// Whether `quote`, between the texts `before` and `after`, is probably punctuation, as in `it's`,
 /// `users'`, `O'Brien`, `l'eau` or `5"`.
 ///
-/// A batch refuses to continue such a quote on the next line. The opening quote of a later value
-/// would close it, and the lines of that value would then run as commands.
+/// If such a quote is still open at the end of its line, the batch fails instead of reading on.
+/// Reading on would swap quoted and unquoted text, so the lines of a later multi-line value would
+/// run as commands.
 fn is_punctuation(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);

@@ -74,7 +74,8 @@ const COMMON_COMMANDS: [&str; 17] = [
 /// this many, that help fits on a screen of 24 lines.
 const COMMANDS_PER_SCREEN: usize = 14;
 
-/// The sections of distdbctl(1) that `--help` leaves out, so that its lists are easy to find.
+/// `distdbctl --help` shows the man page distdbctl(1) without these sections, so that the lists of
+/// commands and flags are easy to find.
 const SECTIONS_NOT_IN_INDEX: [&str; 5] =
     ["Choosing a node", "Values", "Times", "Running as a service", "See also"];
 
@@ -166,8 +167,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
         "consul" => translation::TOPIC,
-        // Show distdb's own page about restoring. Without this arm, the next one would show the
-        // page for etcdctl users, because `restore` is also a command that gets translated.
+        // `help restore` must show distdb's own guide to restoring. `restore` is also a command of
+        // other tools, so the next arm would show the guide for etcdctl users instead.
         "restore" => "restore",
         name if translation::is_known(name) && root.find_subcommand(name).is_none() => {
             translation::TOPIC
@@ -249,8 +250,9 @@ fn see_also(text: &str) -> Vec<MarkdownBlock> {
     vec![MarkdownBlock::heading("See also"), MarkdownBlock::Paragraph(names.join(", "))]
 }
 
-/// Implements includes in the manual: a paragraph that is only a link to `part` is replaced with
-/// that part's content. Returns the content, or `None` if the link should stay a link.
+/// Expands an include in the manual's Markdown. An include is a paragraph that consists only of a
+/// link; `part` is the link's target. Returns the blocks that replace the paragraph, or `None` to
+/// keep the link.
 fn included_blocks(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     let [file] = match part {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
@@ -275,7 +277,8 @@ fn as_section([file]: [&str; 1]) -> Vec<MarkdownBlock> {
     blocks.into_iter().skip(1).collect()
 }
 
-/// Parses a file of [`GROUPS`] into its title, and each command with the text about it.
+/// Parses one of the [`GROUPS`], the manual's Markdown files about commands. Returns the file's
+/// title and, for each `## COMMAND` section, the command's clap definition and the section's text.
 fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'a str)>) {
     let mut sections = file.split("\n## ");
     let title = sections.next().and_then(|head| head.lines().next()?.strip_prefix("# "));

@@ -208,8 +208,9 @@ impl UsageWarningContext {
             let prefix = prefix.to_owned();
             let warning = no_key_begins(&prefix, timing, "")
                 .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
-            // Never suggest `delete` with an empty prefix, which would delete every key. Of the
-            // commands that take a prefix, only `delete` uses the timing `Miss`.
+            // Suggest the prefix with its leading slash added or removed. Exception: never suggest
+            // an empty prefix for `delete`, which would delete every key. Here, the timing `Miss`
+            // means that the command is `delete`.
             if !other.is_empty() || timing != UsageWarningTiming::Miss {
                 warnings.push(warning.suggesting(move |line| line.replacing(&prefix, &other)));
             }
@@ -217,8 +218,8 @@ impl UsageWarningContext {
         warnings
     }
 
-    /// Returns the possible warnings about the prefix of `export`. If the prefix doesn't end with a
-    /// slash and the export is empty, the user probably meant an output file.
+    /// Returns the possible warnings about the argument of `export PREFIX`. Users may mistake it
+    /// for the output file, so this also warns if it matches no key and doesn't end with a slash.
     fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
         let mut warnings = self.prefix(word, UsageWarningTiming::End);
         let Some(prefix) = word.and_then(OsStr::to_str) else { return warnings };
@@ -241,8 +242,8 @@ fn revision_zero() -> UsageWarning {
         .suggesting(|line| line.without_flag("--rev"))
 }
 
-/// Warns if the key of `wait key` looks like a prefix or pattern. It suggests nothing, because
-/// `wait` has no form for a prefix.
+/// Warns if the KEY in `wait key KEY` doesn't exist and looks like a prefix or pattern (`app/`,
+/// `app*`). No other command is suggested, because `wait` can't wait for a prefix.
 fn wait_key_warnings(key: &str) -> Vec<UsageWarning> {
     let message = format!("waiting for exactly the key {}", quoted(key.as_ref()));
     let warning = UsageWarning::new(
@@ -301,8 +302,8 @@ fn toggle_leading_slash(key: &str) -> String {
     key.strip_prefix('/').map_or_else(|| format!("/{key}"), str::to_owned)
 }
 
-/// Warns about `put KEY=VALUE` or `put FILE` without a value. If a pipe supplies the value, the
-/// argument is an ordinary key, and no warning is printed.
+/// Warns about `put KEY=VALUE` and `put FILE`, where distdbctl takes the only argument as the key
+/// and reads the value from stdin. There is no warning if a pipe supplies a non-empty value.
 fn missing_value_warning(put: &PutArgs) -> Option<UsageWarning> {
     let word = put.key.to_str().filter(|_| put.source.value.is_none())?;
     let pair = word.split_once('=').filter(|(key, _)| !key.is_empty());
@@ -336,8 +337,9 @@ fn is_text_file_name(word: &str) -> bool {
     })
 }
 
-/// Warns about a value that is `@FILE`, or the name of a text file in the current directory. A path
-/// with a directory is an ordinary value.
+/// Warns if a value such as `@FILE` or `config.json` names an existing file: distdbctl stores that
+/// text, not the file's contents. Without `@`, only text files in the current directory count, so
+/// `/etc/app.json` gets no warning.
 fn file_as_value_warning(source: &ValueSourceArgs) -> Option<UsageWarning> {
     let word = source.value.as_deref().filter(|_| !source.is_literal)?;
     let text = word.to_str()?;

@@ -27,8 +27,9 @@ pub(super) fn warning(command: &Command) -> Option<UsageWarning> {
     }
 }
 
-/// The warning for an empty value from stdin, as with `failing | distdbctl put KEY`, or with
-/// `distdbctl put KEY $(failing)` under cron.
+/// The warning that the value read from stdin was empty. Typically the command that should produce
+/// the value has failed, as in `CMD | distdbctl put KEY`. Under cron, `distdbctl put KEY $(CMD)`
+/// has the same effect: with no VALUE left, it reads the empty stdin.
 fn empty_value(subject: &str) -> UsageWarning {
     let message = format!(
         "warning: {subject} is empty, because stdin had no data; check the command that \
@@ -37,8 +38,9 @@ fn empty_value(subject: &str) -> UsageWarning {
     UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyStdin)
 }
 
-/// Returns a warning if stdin will end immediately, for a command that holds a lock only until
-/// stdin ends. That happens with `distdbctl lock NAME &` in a script, and under cron and systemd.
+/// Warns that a command such as `distdbctl lock NAME`, which holds its lock until stdin ends, will
+/// release it immediately. That happens after `&` in a script, and under cron and systemd. Returns
+/// `None` if stdin will stay open.
 fn released_at_once(effect: &str, advice: &str) -> Option<UsageWarning> {
     let cause = why_stdin_ends_at_once()?;
     let message = format!("warning: {effect} at once, because {cause}; to keep it, {advice}");

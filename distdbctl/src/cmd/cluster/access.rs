@@ -88,8 +88,8 @@ pub(crate) fn run(
     access(command)?.run(client, output)
 }
 
-/// Warns about the connected users that a new rule would lock out, and about a prefix that covers
-/// more keys than it seems to.
+/// Before `access allow` adds a rule, warns about connected users who would lose access. Also warns
+/// if the rule's prefix, such as `app`, matches keys both inside and outside `app/`.
 pub(crate) fn warn_of_effects(
     client: &mut CliNodeClient,
     command: &AccessCommand,

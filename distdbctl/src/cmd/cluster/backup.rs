@@ -105,8 +105,8 @@ fn back_up_once(
         None => output.flush()?,
     }
     // Tell the cluster that a backup was made, which clears its alert about an overdue backup. Skip
-    // that if the file name is a word such as `status`: the user probably took it for a subcommand,
-    // and didn't mean to make a backup.
+    // that after a command such as `backup status`: it has written a file named `status`, but the
+    // user probably wanted information, not a backup.
     if !path.is_some_and(flags::is_question) {
         report(client, spec);
     }
@@ -116,8 +116,8 @@ fn back_up_once(
     Ok(())
 }
 
-/// Writes a backup that was assembled from a daemon of data format 2 to `file` or stdout, and
-/// prints the notes about what it omits.
+/// Writes the backup of a version 0.1 daemon, which this client has assembled from ordinary reads,
+/// to `file` or stdout. Then prints the warnings about what the backup lacks.
 fn store(
     MigratedBackup { contents, notes }: MigratedBackup,
     file: Option<AtomicFile>,
@@ -159,11 +159,11 @@ fn fetch(
     }
 }
 
-/// Notifies the cluster that a backup is stored, and returns the leader's time in Unix
-/// milliseconds.
+/// Tells the cluster that a backup was stored, so that `distdbctl health` can show the age of the
+/// latest backup. Returns the leader's time in Unix milliseconds.
 ///
-/// If the request fails, the backup is still good, but `health` shows the age of an older one. A
-/// backup made with stale reads is not reported, because its data may be of any age.
+/// Returns `None` if the request fails; the backup is still good. A backup made with stale reads
+/// also gives `None`: it is not reported, because its data may be of any age.
 fn report(client: &mut CliNodeClient, spec: &backup::Backup) -> Option<u64> {
     let done = spec.is_linearizable().then(|| client.call::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)

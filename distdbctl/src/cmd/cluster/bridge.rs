@@ -21,9 +21,9 @@ pub(crate) fn bridge(
 ) -> Result<CliExitCode, CliError> {
     let mut globals = globals.clone();
     let mut skips_own_daemon = false;
-    // If no socket is found, fall back to the system-wide daemon. A local command doesn't do that
-    // if the user's own daemon is merely down. `--host` does, because scripts written for earlier
-    // releases rely on it.
+    // This is the remote end of `--host`. If it finds no socket, it falls back to the system-wide
+    // daemon, even if the user has a daemon of their own that is just down. Local commands don't
+    // fall back in that case, but existing scripts rely on `--host` doing so.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
         skips_own_daemon = globals.socket.is_empty()
             && !sockets::runtime_dir(&globals).is_ok_and(|dir| dir == Path::new(discovery::SYSTEM));

@@ -43,8 +43,9 @@ pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), to_output))
 }
 
-/// Runs `explain`: prints the node's diagnosis, plus a line for each configuration rollout that was
-/// halted by a failure. A batch uses [`explain`] instead, which doesn't look for rollouts.
+/// Runs the `explain` command: prints the node's diagnosis, plus a line for each configuration
+/// rollout that a failure has halted. Inside `distdbctl batch`, [`explain`] is used instead, and
+/// rollouts are not checked.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &ExplainArgs,

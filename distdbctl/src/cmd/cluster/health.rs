@@ -29,7 +29,8 @@ pub(crate) fn health(backup_within: Option<Duration>) -> PreparedRequest {
     })
 }
 
-/// Prepares a `live` or `ready` request, which prints its reason and fails if the check does.
+/// Prepares the health check `live` or `ready`. The command prints the reason that the node gives
+/// for its answer, and exits with an error if the check fails.
 pub(crate) fn check(request: Request) -> PreparedRequest {
     PreparedRequest::new(request, |check: Check| {
         let is_ok = check.ok;

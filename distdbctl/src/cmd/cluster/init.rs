@@ -20,9 +20,9 @@ pub(crate) struct InitArgs {
     force: bool,
 }
 
-/// Runs `init`. The node may have found another node's data beside its own empty directory. It
-/// reports that warning only until it is in a cluster, so the warning is fetched before the cluster
-/// is created.
+/// Runs `init`, which creates a cluster. It passes on a warning if the node has found another
+/// node's data next to its own empty data directory. That warning is fetched first, because the
+/// node stops reporting it once it is in a cluster.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &InitArgs,

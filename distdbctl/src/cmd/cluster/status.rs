@@ -93,8 +93,9 @@ pub(crate) fn status_of_one(
     }
     let mut client = CliNodeClient::new(globals)?;
     let found: Status = decode::result(&status().send(&mut client)?)?;
-    // Omit the list of members if the output is for a script. Also omit it for an agent (a node
-    // that forwards requests) that is connected to no member, since it can't list them.
+    // Show only this node's status, without the member list, in two cases. One is output for a
+    // script. The other is an agent (a node that only forwards requests) that is connected to no
+    // member, and so can't fetch the list.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }
@@ -132,8 +133,9 @@ pub(crate) fn status_of_all(
     show(found, &issues, output)
 }
 
-/// Prints the statuses: all columns for scripts, and a verdict above the table on a terminal.
-/// `issues` are problems that the statuses don't show, such as a node that did not answer.
+/// Prints a table of the nodes' statuses. Scripts get all columns; a terminal gets a summary line
+/// such as `OK` or `DEGRADED` above the table. `issues` are further problems to report, such as a
+/// node that did not answer.
 fn show(
     found: Vec<Status>,
     issues: &[String],
@@ -208,8 +210,9 @@ fn to_output(found: Vec<Status>) -> CommandOutput<Status> {
     CommandOutput::each(text, found).fail_unless(is_ok)
 }
 
-/// Builds the table that `status` prints, with one row per node. If the cluster has no zones and no
-/// agents, their columns are omitted, so that the output stays as in earlier releases.
+/// Builds the table that `status` prints, with one row per node. The trailing columns about zones
+/// and agents (nodes that only forward requests) are left out unless the cluster uses them, so
+/// existing scripts see unchanged output.
 fn table(columns: &'static [&'static str], found: &[Status]) -> TextOutput {
     let has_zones = found.iter().any(|status| !status.zones.is_empty());
     let has_agents = found.iter().any(|status| status.agents.is_some());

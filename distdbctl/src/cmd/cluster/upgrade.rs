@@ -35,8 +35,9 @@ pub(crate) fn run(
     request(has_short_history).run(client, output)
 }
 
-/// Prepares `upgrade finalize` for a batch. A batch can't read the old cluster version first. So if
-/// the version rises, it warns that history is now kept longer even if that was already so.
+/// Prepares `upgrade finalize` for `distdbctl batch`, which can't first read the old cluster
+/// version. So the warning that history is now kept longer may also be printed for a cluster that
+/// already kept it that long.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

@@ -27,7 +27,8 @@ pub(crate) struct WaitArgs {
 }
 
 impl WaitArgs {
-    /// Returns NAME for the condition `rollout NAME`, which `distdbctl` evaluates, not the node.
+    /// Returns NAME if the command is `wait rollout NAME`. distdbctl checks this condition itself;
+    /// it sends all other conditions to the node.
     fn rollout(&self) -> Option<String> {
         let condition = self.words.join(" ");
         let (kind, name) = condition.split_once(' ').unwrap_or((&condition, ""));
@@ -35,9 +36,11 @@ impl WaitArgs {
     }
 }
 
-/// Runs `wait` outside a batch. Unlike in a batch, the node first catches up with what the user's
-/// session has seen. Also, if the node is an agent, which forwards requests to a member, the wait
-/// continues after it switches members.
+/// Runs the `wait` command. It does two things that a `wait` line in `distdbctl batch` doesn't:
+///
+/// - With `--session`, `wait key` first lets the node catch up with what the session has seen.
+/// - If the node is an agent (it forwards requests to a member), the wait survives the agent's
+///   switch to another member.
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &WaitArgs,
@@ -73,9 +76,9 @@ fn timeout_as_answer(error: CliError) -> CliError {
     }
 }
 
-/// Before `wait key`, reads the key once, which makes the node catch up with the writes of the
-/// user's session. A lagging node could otherwise end the wait with a key that the session has
-/// already deleted.
+/// For `wait key KEY` with `--session`, first reads KEY. That read blocks until the node has
+/// applied the session's earlier writes. Otherwise, a lagging node could end the wait because it
+/// still has a key that the session has deleted.
 fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
@@ -108,16 +111,16 @@ fn wait_across_members(
     }
 }
 
-/// After a `wait` has failed with a transient `error`, retries `hello` for a limited time. Returns
-/// `true` if the node answers as an agent (it forwards requests to a member), so that the wait can
-/// be repeated.
+/// Returns whether a `wait` request that failed with `error` should be sent again. It should if the
+/// error is transient, and the node is an agent (a proxy for the cluster's members) that answers
+/// again. To find out, this retries a `hello` request for a limited time.
 fn is_agent_reconnected(
     client: &mut CliNodeClient,
     mut error: CliError,
     deadline: Deadline,
 ) -> bool {
-    /// The most `hello` requests to send. Together they last longer than an agent needs to leave a
-    /// member that is stopping.
+    /// The most `hello` requests to try. With the pauses between them, they give an agent (a proxy
+    /// node) enough time to switch away from a member that is shutting down.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {
         let pause = client.pause_after(&error);

@@ -41,8 +41,9 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Compact(keep), to_output))
 }
 
-/// Runs `compact` outside a batch. Afterwards it warns about each rollout whose last good
-/// configuration was in the deleted history.
+/// Runs the `compact` command, which deletes old history. It then warns about each configuration
+/// rollout whose last working configuration was deleted with it. A `compact` line in
+/// `distdbctl batch` gives no such warning.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &CompactArgs,

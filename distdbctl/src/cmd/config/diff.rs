@@ -55,7 +55,9 @@ pub(crate) fn diff(diff: &DiffArgs) -> Result<PreparedRequest, CliError> {
     }))
 }
 
-/// Runs `diff` outside a batch, where it also accepts times, and warns about keys that it omits.
+/// Runs the `diff` command, with FROM and TO given as revisions or times. It warns about keys that
+/// the diff leaves out: binary keys, and keys hidden by access rules. A `diff` line in
+/// `distdbctl batch` doesn't use this function, and accepts only revisions.
 pub(crate) fn diff_any(
     globals: &GlobalFlags,
     diff: &DiffArgs,

@@ -33,7 +33,8 @@ pub(crate) struct HistoryArgs {
     pub(crate) binary: BinaryKeysFlag,
 }
 
-/// Prepares `history KEY` as a single request, for a batch. Elsewhere, [`log::print`] is used.
+/// Prepares a `history KEY` line of `distdbctl batch`, which must be a single request. The
+/// standalone `history` command uses [`log::print`] instead.
 pub(crate) fn history(key: Key) -> PreparedRequest {
     let request = Request::History(keys::History::new(key));
     PreparedRequest::trying(request, |reply: reply::History| {

@@ -115,8 +115,8 @@ fn revert_prefix(
     }
     let mut then = PrefixSnapshot::read(client, prefix, Some(at))?;
     let mut now = PrefixSnapshot::read(client, prefix, None)?;
-    // The two reads above omit binary keys. Add them if there are any: `delete --prefix` deletes
-    // binary keys too, and `revert` must be able to undo it.
+    // `PrefixSnapshot::read` omits binary (non-text) keys. Add them if there are any:
+    // `delete --prefix` deletes binary keys too, and `revert` must be able to undo that.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
         now.add_binary(client)?;
@@ -135,8 +135,8 @@ fn revert_prefix(
         let now = now.settings.get(&key);
         let setting = restored(client, &then, now, &mut usable)?;
         if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
-            // The deleted key had a lease that can't be used now. Restored without one, the key
-            // would never expire, and might advertise a service that is gone. So skip it.
+            // Don't restore a deleted key whose lease has ended or belongs to another user. Without
+            // a lease, the key would never expire, and might advertise a service that is gone.
             warnings.push(format!(
                 "{key} is not restored, because its lease has ended, or is another user's"
             ));
@@ -156,8 +156,9 @@ fn revert_prefix(
     Ok(exit)
 }
 
-/// Reverts one key. Unless `--once` is given, the write is conditional on the revision that was
-/// read, so that it undoes no concurrent write.
+/// Restores `key` to its state at `at`. The write is a compare-and-swap on the key's current
+/// revision, so that it overwrites no concurrent change. With `--once` (an idempotent request), it
+/// is unconditional, because a rerun must send an identical request.
 fn revert_key(
     client: &mut CliNodeClient,
     key: &Key,
@@ -206,8 +207,9 @@ fn revert_key(
     output.answer(&items::written(written).with_warning(warning))
 }
 
-/// Reads `key` as of `at`, for `revert`. If `at` is a compacted revision, this still succeeds if
-/// that revision wrote the key's oldest retained value, because `history` lists that revision.
+/// Reads `key` as of the revision or time `at`, for `revert`. A compacted revision normally fails.
+/// The exception is the revision that wrote the key's oldest remaining value: `history` still lists
+/// it, so `revert` must accept it.
 fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
@@ -218,12 +220,11 @@ fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<
     }
 }
 
-/// Returns the value and the lease that `revert` writes for a key. If the old version `then` had a
-/// lease, the key keeps its current lease; without a current one, it gets the old lease if that is
-/// still usable.
+/// Returns what `revert` writes for a key: the old value from `then`, and a lease. The key gets a
+/// lease only if it had one in `then`. That is its current lease if it has one, or else the old
+/// lease if it is still usable.
 ///
-/// `usable` caches which leases are usable. Many keys may share a lease, and each check fetches the
-/// list of all its keys.
+/// `usable` caches that check per lease, because each check fetches all keys of the lease.
 fn restored(
     client: &mut CliNodeClient,
     then: &ValueWithLease,

@@ -27,8 +27,9 @@ pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
             "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
         );
     }
-    // If the translated command is suggested rather than run, an error message prints it. So
-    // replace a transaction text that may contain secrets with a placeholder.
+    // If there is a reason not to run the translated `txn` command, an error message will print it
+    // as a suggestion. Keep secrets out of that message: replace the transaction's text with a
+    // placeholder.
     if line.reason().is_some()
         && let [text] = line.operands.as_mut_slice()
         && looks_secret(text)
@@ -224,8 +225,9 @@ pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // Don't fail on a wrong number of operands. The generic error for that would point to
-    // `distdbctl backup`, which overwrites the file that the user wants to restore.
+    // Unless there is exactly one operand, use the placeholder `FILE` in the advice instead of
+    // failing. The generic "wrong arguments" error would point the user to `distdbctl backup`,
+    // which overwrites the very file that they want to restore.
     let file = if let [file] = line.operands.as_slice() { file.clone() } else { "FILE".into() };
     let node =
         line.take_value(&["--name", "--node"]).map_or("NAME".to_owned(), |name| quoted(&name));

@@ -18,9 +18,9 @@ pub(super) struct CliFlagSyntax<'a> {
     /// The distdbctl command that corresponds to the other tool's command. Its flags are recognized
     /// too, because users may mix the flags of both tools.
     pub(super) ours: &'a str,
-    /// For commands that run a program, such as `lock NAME PROGRAM`: finds the start of the program
-    /// if the user omitted `--`. Given the number of operands so far and the next word, it returns
-    /// whether that word is the program's name.
+    /// Detects where PROGRAM starts in a command such as `lock NAME PROGRAM`, typed without `--`.
+    /// It is called with the number of operands so far and the next word, and returns `true` if
+    /// that word is the program's name.
     pub(super) begins_program: fn(usize, &OsStr) -> bool,
 }
 
@@ -42,7 +42,8 @@ pub(crate) struct RewritableCommandLine {
     /// suggestion.
     tail: String,
     flags: Vec<ParsedFlag>,
-    /// Whether the user wrote operands after `--`.
+    /// Whether the user wrote operands after `--`. If so, and one starts with a dash, the rewritten
+    /// command line gets a `--` too.
     is_literal: bool,
     /// Whether the typed command has a different name in distdbctl.
     is_renamed: bool,
@@ -57,13 +58,14 @@ struct ParsedFlag {
     /// The flag's name, including its dashes.
     name: String,
     value: Option<OsString>,
-    /// Whether the flag must be written as the single word `NAME=VALUE`. This is the case if the
-    /// flag is not known to take a value, so that a separate word would be parsed as an operand.
+    /// Whether to write the flag as one word, `NAME=VALUE`. That is needed for a flag that is not
+    /// known to take a value: in `NAME VALUE`, the value would be parsed as an operand.
     is_joined: bool,
 }
 
 impl RewritableCommandLine {
-    /// Returns a line for `command` that keeps only this line's global flags.
+    /// Returns a new command line for `command`, with no operands. Only the global flags, such as
+    /// `--host`, are copied from `self`.
     #[must_use]
     pub(crate) fn another(&self, command: &str) -> Self {
         let flags = self.flags.iter().filter(|flag| scan::is_global(&flag.name)).cloned().collect();
@@ -134,13 +136,15 @@ impl RewritableCommandLine {
         self.is_renamed
     }
 
-    /// Marks the command line as translated although none of its flags has changed, so that
-    /// distdbctl runs it instead of reporting the original usage error.
+    /// Records that another tool's command line was translated, for translations that change no
+    /// flag. Without this mark, distdbctl would report the original usage error instead of running
+    /// the line.
     pub(super) fn mark_translated(&mut self) {
         self.is_changed = true;
     }
 
-    /// Marks the line as a suggestion: it is shown in an error with `reason`, and not run.
+    /// Prevents this translated command line from being run. The user instead gets an error with
+    /// the message `reason`, which suggests the command line.
     pub(super) fn suggest(&mut self, reason: impl Into<String>) {
         self.is_changed = true;
         self.reasons.push(reason.into());
@@ -191,8 +195,9 @@ impl RewritableCommandLine {
         }
     }
 
-    /// Removes `--prefix` or one of its synonyms, and returns whether it was given. If the flag has
-    /// a value, that becomes the first operand.
+    /// Removes `--prefix` (or `-prefix`, `--recurse`, `-recurse`), and returns whether it did. For
+    /// `--prefix=app/`, the value `app/` becomes the first operand. Does nothing if there are
+    /// several such flags.
     pub(super) fn take_prefix_flag(&mut self) -> bool {
         let names = ["--prefix", "-prefix", "--recurse", "-recurse"];
         if self.flags.iter().filter(|flag| names.contains(&&*flag.name)).count() > 1 {
@@ -272,8 +277,8 @@ impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
         for word in &self.words() {
-            // Look for a secret at the end of the word, so that it is also hidden in
-            // `--flag=SECRET`.
+            // Print a placeholder instead of a secret value. Match the secret as a suffix of the
+            // word, to also catch `--flag=SECRET`.
             let mut secrets = self.secrets();
             match secrets.find_map(|secret| word.as_bytes().strip_suffix(secret.as_bytes())) {
                 Some([]) => write!(f, " {PLACEHOLDER}")?,

@@ -56,8 +56,8 @@ pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResul
     if line.discard(CREDENTIALS) {
         line.suggest("distdb identifies clients by their Unix user, and takes no credentials");
     }
-    // Refuse the flags with which etcdctl or Consul discover a cluster. `top` is exempt, because it
-    // has a `-d` flag of its own.
+    // Refuse etcdctl's and Consul's cluster discovery flags. One of them is `-d`, which
+    // `distdbctl top` uses for something else, so skip this check for `top`.
     if line.command != "top" && line.has(DISCOVERY) {
         return no_equivalent(
             "distdbctl does not discover clusters; it talks to the node on this machine",
@@ -101,8 +101,9 @@ fn remote_host(endpoint: &str) -> Option<&str> {
     (!is_local && !is_socket && !host.is_empty() && host != "localhost").then_some(host)
 }
 
-/// Translates the output format. A request for etcd's JSON is only suggested, because a script that
-/// reads it would find none of its fields in distdbctl's JSON.
+/// Translates etcdctl's output format flags. If they ask for JSON or another machine-readable
+/// format, the command is not run, only suggested to the user: distdbctl's JSON has different
+/// fields, so a script written for etcdctl couldn't read it.
 fn translate_output_format(line: &mut RewritableCommandLine) {
     for names in [["-w", "--write-out"], ["-o", "--output"]] {
         match line.peek_value(&names).and_then(OsStr::to_str) {

@@ -13,8 +13,8 @@ use crate::term::quoting::quoted;
 /// The flags that select all keys in a directory, in version 2 of etcdctl.
 pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];
 
-/// Flags that only make sense for a list. With one of them, the two keys of a `get` are certainly
-/// meant as a range.
+/// Flags that only make sense when several keys are read. If `get A B` has one of them, the user
+/// certainly means etcdctl's key range from A to B.
 const LIST_FLAGS: &[&str] =
     &["--keys-only", "--count-only", "--print-value-only", "--limit", "--order", "--sort-by"];
 
@@ -34,8 +34,9 @@ pub(super) fn get(line: &mut RewritableCommandLine) -> CliTranslationResult {
             set_range(line, start, Some(end));
         }
         ([key], false, false) if line.has(&["--keys-only", "--count-only"]) => {
-            // `get` has no `--keys-only` or `--count-only`, so list the range from `key` to `key`
-            // plus a space. It holds only `key`: no character in a key sorts before the space.
+            // distdbctl's `get` has no `--keys-only` or `--count-only`, so use `list` on a range
+            // that holds only this key: from `"KEY"` up to `"KEY "`. No other key lies in between,
+            // because the space is the lowest character allowed in keys.
             set_range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
         }
         ([_], false, false) => {
@@ -106,8 +107,8 @@ fn take_consul_keys_flag(line: &mut RewritableCommandLine) -> bool {
     has_keys
 }
 
-/// Removes `--recursive`, and returns whether it was given. If so, appends a slash to the operand,
-/// which makes it the prefix of the directory's contents.
+/// Removes etcdctl's `--recursive`, and returns whether it was given. If it was, this also turns
+/// the directory operand into a key prefix: `app` becomes `app/`.
 pub(super) fn take_recursive_flag(line: &mut RewritableCommandLine) -> bool {
     let is_recursive = line.take_switch(RECURSIVE);
     let lacks_slash = |name: &&mut OsString| !name.is_empty() && !name.as_bytes().ends_with(b"/");
@@ -187,13 +188,14 @@ pub(super) fn put(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// Removes `-f FILE` from the command line, and returns FILE. FILE has been parsed as the second
-/// operand, because `-f` takes no value in other commands.
+/// Removes `-f FILE` from the command line, and returns FILE. The generic flag scanner treats `-f`
+/// as a flag without a value, so FILE is found among the operands, in second place.
 fn file_operand(line: &mut RewritableCommandLine) -> Option<OsString> {
     (line.operands.len() == 2 && line.take_switch(&["-f"])).then(|| line.operands.remove(1))
 }
 
-/// Suggests a single value for `put KEY = VALUE`, or for a value of several words without quotes.
+/// Handles a `put` with too many operands by suggesting a corrected command: `put KEY 'a b'` for
+/// `put KEY a b`, and `put KEY VALUE` for `put KEY = VALUE`.
 fn join_value_words(line: &mut RewritableCommandLine) {
     if line.operands.len() > 2 {
         let words = line.operands.split_off(1);
@@ -283,8 +285,9 @@ pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let is_prefix = line.take_prefix_flag() | is_directory;
     let is_open = line.take_switch(&["--from-key"]);
     let value = line.take_value(&["--with-value"]);
-    // Validate the remaining flags now, on a copy of the line. The code below may suggest several
-    // commands that repeat these flags, and only the first command is validated later.
+    // Check that distdbctl's `delete` accepts the remaining flags, by parsing a copy of the command
+    // with a dummy key. This can't wait: `delete A B` becomes the suggestion `delete A; delete B`,
+    // and the later check parses only the first of those commands.
     let mut one = line.clone();
     one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {
@@ -320,8 +323,8 @@ fn delete_prefix(line: &mut RewritableCommandLine, prefix: &OsStr) {
     line.add("--prefix", Some(prefix));
 }
 
-/// Turns `delete A B ...` into the suggestion `delete A; delete B; ...`. etcdctl reads two keys as
-/// a range, but the suggested commands delete only the named keys.
+/// For `delete A B ...`, suggests one command per key: `delete A; delete B; ...`. If the user may
+/// have meant etcdctl's range from A to B, the message also shows how to delete that range.
 fn delete_each(line: &mut RewritableCommandLine, first: &OsStr, others: &[OsString]) {
     line.operands.clear();
     let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));

@@ -28,12 +28,14 @@ fn is_program(word: &OsStr) -> bool {
     directories.any(|directory| Path::new(&directory).join(word).is_file())
 }
 
-/// If the line lacks the `--` before its program, suggests the line with `--` added.
+/// Handles a command such as `lock NAME PROGRAM` that lacks the `--` before PROGRAM: it is not run,
+/// and the user is shown the command with `--` added.
 pub(super) fn suggest_dashes(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.lacks_dashes {
         line.suggest(BEHIND_DASHES);
-        // `once` requires `--per PERIOD`. If the user wrote it after the program, move it before
-        // the `--`. Other flags stay after the program, because they may be the program's own.
+        // Correct `once NAME PROGRAM --per PERIOD` to `once NAME --per PERIOD -- PROGRAM`, because
+        // `once` requires `--per`. Other flags after PROGRAM stay there, since they may be the
+        // program's own.
         let at = line.program.windows(2).position(|pair| pair[0] == "--per");
         if let Some(at) = at.filter(|_| line.command == "once") {
             let period = line.program.drain(at..at + 2).next_back();
@@ -43,8 +45,8 @@ pub(super) fn suggest_dashes(line: &mut RewritableCommandLine) -> CliTranslation
     Ok(())
 }
 
-/// Translates `exec --prefix PREFIX` into `exec PREFIX`. PREFIX has already been parsed as the
-/// first operand, so only the flag needs to be removed.
+/// Translates `exec --prefix PREFIX` into `exec PREFIX`. Removing the flag is enough: the scanner
+/// treats `--prefix` as a flag without a value, so PREFIX is already an operand.
 pub(super) fn exec(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.take_prefix_flag();
     suggest_dashes(line)
@@ -102,8 +104,8 @@ fn translate_watch_flags(line: &mut RewritableCommandLine) -> CliTranslationResu
     Ok(())
 }
 
-/// Translates `lock NAME PROGRAM` without `--`, which etcdctl and flock(1) accept, and Consul's
-/// flags.
+/// Translates other tools' forms of `lock`: Consul's flags, and `lock NAME PROGRAM` without the
+/// `--` before PROGRAM, as etcdctl and flock(1) accept it.
 pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     consul_lock(line);
     if !line.lacks_dashes {
@@ -127,9 +129,9 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
         line.program.splice(..0, ["sh".into(), "-c".into()]);
         line.suggest("lock runs its command without a shell");
     }
-    // If a flag of `lock` follows the program's name, it could be meant for distdbctl or for the
-    // program. Suggest the line with `--` then, instead of running it. The flags listed here are
-    // not ambiguous: `lock` doesn't accept them together with a program.
+    // `lock NAME PROGRAM --wait 5` is ambiguous: the flag could be meant for `lock` or for PROGRAM.
+    // Such a command is not run, only suggested with `--` added. The three flags below are exempt:
+    // `lock` doesn't accept them together with a program, so they must be PROGRAM's.
     let excludes_program = |word: &OsStr| {
         let flags = ["-c", "--command", "--lease"];
         flags.iter().any(|flag| word.as_encoded_bytes().starts_with(flag.as_bytes()))
@@ -146,8 +148,8 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 fn consul_lock(line: &mut RewritableCommandLine) {
-    // In `consul lock -n N`, N is the number of lock holders. But distdbctl's own `-n` takes no
-    // value, as in flock(1), so N has been parsed as an operand. Detect that case.
+    // Detect Consul's `lock -n 3 NAME PROGRAM`, where 3 is the number of lock holders. distdbctl's
+    // own `-n` takes no value, as in flock(1), so the 3 has been mistaken for the lock's name.
     let is_number = |word: &OsString| word.to_str().is_some_and(|text| text.parse::<u32>().is_ok());
     let is_counted =
         line.lacks_dashes && line.program.len() > 1 && line.operands.first().is_some_and(is_number);

@@ -31,7 +31,8 @@ const DNS_SERVER: &str = "distdb-dns";
 #[derive(Deserialize)]
 struct ConnectedUser {
     user: String,
-    /// All names by which the `who` of an access rule can match this Unix user.
+    /// The names under which an access rule can refer to this Unix user: the user name, the uid,
+    /// and `@GROUP` for each of the user's groups.
     names: Vec<String>,
     programs: Vec<String>,
 }
@@ -41,10 +42,12 @@ impl ConnectedUser {
         self.user == DNS_SERVER || self.programs.iter().all(|program| program == DNS_SERVER)
     }
 
-    /// Whether this user's programs keep working under the given access rule. The rule must match
-    /// the user, and then `admin` always suffices. Otherwise, the DNS server needs read access to
-    /// `services/`. The needs of other programs are unknown, so a rule that names the user, rather
-    /// than a group, is assumed to grant enough.
+    /// Guesses whether this user's programs would keep working with only the given access rule. The
+    /// rule must apply to the user, and meet one of these conditions:
+    ///
+    /// - It grants `admin`.
+    /// - For the DNS server: it grants read access to `services/`.
+    /// - For other programs, whose needs are unknown: it names the user, not just a group.
     fn keeps_access_with(&self, Allow { who, rights, prefix, .. }: &Allow) -> bool {
         let is_enough = if self.serves_dns() {
             rights.contains(&Right::Read) && "services/".starts_with(prefix)
@@ -55,8 +58,9 @@ impl ConnectedUser {
     }
 }
 
-/// Returns a warning for each connected user who would lose access if `rule` were added. This is
-/// checked only if `rule` is the cluster's first access rule for Unix users, as opposed to roles.
+/// Returns a warning for each connected user who would lose access if `rule` were added. Only the
+/// cluster's first rule for Unix users or groups can lock users out, so there are no warnings for
+/// later rules, or for `role:NAME` rules.
 pub(super) fn warnings(client: &mut CliNodeClient, rule: &Allow) -> Vec<String> {
     let is_local = |who: &str| !who.starts_with(ROLE);
     let has_no_rule = |listed: AccessRules| !listed.rules.iter().any(|rule| is_local(&rule.who));

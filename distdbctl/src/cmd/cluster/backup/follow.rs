@@ -28,8 +28,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The pause between two fetches of changes. If all nodes are lost, the backup lacks the writes of
-/// the last pause.
+/// How long `backup --follow` sleeps between two fetches of new changes. If the whole cluster is
+/// lost, the writes made during the last such pause are not in the backup.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// How often `backup --follow` tells the cluster that the backup is up to date.
@@ -72,9 +72,9 @@ pub(super) fn follow(
         let begun = Instant::now();
         follower.set_clock(unix_ms());
         let stepped = follower.step(Time(begun - origin), &mut |request| node.call(spec, request));
-        // `backup --follow` warns if the node's clock differs from ours. But a slow node reads its
-        // clock later than we did, which looks like a difference. So drop the warning if the
-        // duration of the request explains the difference.
+        // Suppress false clock-skew warnings. The node reads its clock some time after we read
+        // ours, so a slow request looks like skew. Ignore a skew that is no larger than the time
+        // the request took.
         let took = begun.elapsed();
         let is_explained_by_delay = |notice: &Notice| {
             let Notice::Clocks(ms) = notice else { return false };
@@ -106,9 +106,9 @@ pub(super) fn follow(
                     output.note(&format!("{error}; trying again"));
                 }
                 node.on_error(&error);
-                // After the next success, tell the cluster at once that the backup is up to date.
-                // The node may have restarted, and in broadcast mode it then forgets the last
-                // backup.
+                // Don't wait for `REPORT_INTERVAL` before next telling the cluster that the backup
+                // is up to date. The error may have been a restart, and a node in broadcast mode
+                // forgets the time of the last backup when it restarts.
                 reported = None;
             }
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
@@ -128,8 +128,9 @@ impl FollowedNode {
         let timeout = client.timeout().saturating_mul(*timeout_factor);
         let grace = if client.policy().has_others { client.timeout() } else { GRACE };
         let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
-        // `Behind` can mean that the cluster's data is older than the backup, or just that the read
-        // timed out. Only a read that was served as linearizable proves the former.
+        // The error `Behind` says that the node hasn't reached the backup's latest revision. After
+        // a linearizable read, that proves that the cluster's data is older than the backup.
+        // Otherwise, the read may just have timed out.
         let is_certain = header.served == Some(Served::Linearizable);
         match outcome {
             Err(failure) if failure.code == ErrorCode::Compacted => Ok(Answer::Compacted),
@@ -142,9 +143,11 @@ impl FollowedNode {
         }
     }
 
-    /// Decides how to continue after a failed request. The node is kept, with twice the timeout, if
-    /// it is merely slow and either is catching up or is the only node. In all other cases the
-    /// client reconnects, to another node if there is one.
+    /// After a failed request, either doubles the timeout or reconnects (to another node, if there
+    /// is one).
+    ///
+    /// It doubles the timeout if the node answered "not ready", "no leader" or the like, and
+    /// waiting is worthwhile: the node is catching up, or there is no other node.
     fn on_error(&mut self, error: &CliError) {
         use ErrorCode::{Behind, NoLeader, NoQuorum, NotReady};
         let is_slow =

@@ -74,14 +74,16 @@ const ATTEMPTS_MAX: usize = 8;
 /// The pause before an aborted backup is attempted again: about half the time of a leader election.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// For how many of a key's latest versions the backup includes the lease id. Each id needs an extra
-/// read, which is slow because the daemon walks back through all later versions.
+/// The backup of a version 0.1 daemon records the lease id only for this many of each key's latest
+/// versions. Each id costs an extra read, which is slow for an old version: the daemon walks back
+/// through all newer ones.
 const VERSIONS_READ_MAX: usize = 500;
 
 /// The most keys that are named in one of the backup's warnings. The rest are only counted.
 const KEYS_PER_NOTE_MAX: usize = 10;
 
-/// A backup of a daemon of data format 2, with a note to the user for each thing that it omits.
+/// The backup of a version 0.1 daemon (data format 2), assembled from ordinary reads. `notes` are
+/// warnings for the user about what the backup lacks.
 #[derive(Debug)]
 pub(super) struct MigratedBackup {
     pub(super) contents: Contents,
@@ -148,8 +150,8 @@ struct LegacyBackupAttempt {
 impl LegacyBackupAttempt {
     fn begin(client: &CliNodeClient, read: Option<Read>) -> Result<Self, CliError> {
         let mut daemon = LegacyBackupConnection::open(client)?;
-        // The result of this read is not needed. The read waits until a node that has just started
-        // or joined has caught up, so that the status fetched next is current.
+        // Do a dummy read first. On a node that has just started or joined, it blocks until the
+        // node has caught up, so the status that is fetched next is current.
         daemon.call::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.call(Request::Status)?;
         let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
@@ -215,9 +217,9 @@ impl LegacyBackupAttempt {
         if !has_broadcast && !self.has_mode(Mode::Causal) {
             return;
         }
-        // Find the peers that may have writes which this node lacks. In broadcast mode, `lag` says
-        // how far a peer is ahead. But on a Raft leader it says how far the peer is behind, so it
-        // is ignored there.
+        // List the peers that may have writes which this node lacks: those that are down, syncing
+        // or ahead. In broadcast mode, `peer.lag` says how far a peer is ahead of this node. Ignore
+        // `lag` if this node is the Raft leader, where it means how far the peer is behind.
         let shows_lag = has_broadcast && self.status.role != "leader";
         let members = self.status.peers.iter().filter_map(|peer| match peer.state {
             PeerState::Up if shows_lag && peer.lag > 0 => Some(format!("{} (ahead)", peer.name)),
@@ -293,8 +295,10 @@ impl LegacyBackupAttempt {
     }
 
     /// Adds the leases and locks to the backup. Returns the revision at which the leases were
-    /// listed, which becomes the backup's revision. If stale reads are allowed and the node has no
-    /// majority, it skips leases and locks, and returns the node's current revision.
+    /// listed, which becomes the backup's revision.
+    ///
+    /// Listing leases needs a quorum. Without one, a backup that allows stale reads omits leases
+    /// and locks, and gets the node's current revision.
     fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
         if self.read.is_some() && !self.has_majority()? {
             return self.skip_leases_and_locks();
@@ -328,8 +332,9 @@ impl LegacyBackupAttempt {
                  {advice}, or name them with --lock NAME"
             ));
         }
-        // A lease that `put --ttl` created is revoked when its key is deleted, but not after a
-        // restore. The daemon doesn't show which leases those are, so warn if any lease has keys.
+        // Deleting a key that was written with `put --ttl` also revokes its lease. The backup can't
+        // preserve that, because the version 0.1 daemon doesn't show which leases came from
+        // `--ttl`. So warn if any lease has keys.
         if leases.leases.iter().any(|listed| listed.keys_count > 0) {
             self.note(
                 "not kept: the automatic revocation of the lease of a --ttl key, if any, when the \
@@ -386,8 +391,9 @@ impl LegacyBackupAttempt {
         Ok(revision)
     }
 
-    /// Adds the first holder of each lock in `names` to the backup; the daemon doesn't show the
-    /// others. Returns, for each held lock, the total number of its holders and waiters.
+    /// Adds the locks in `names` to the backup, each with only its first holder: a version 0.1
+    /// daemon doesn't reveal further holders or waiters, only their number. Returns the number of
+    /// holders plus waiters for each lock that is held.
     fn copy_locks(
         &mut self,
         names: LockClaimsByName,
@@ -435,11 +441,12 @@ impl LegacyBackupAttempt {
         self.note_keys("kept without their leases, so they never expire:", &leased);
     }
 
-    /// Warns that the backup lacks the fencing tokens of released locks, if there may be any.
+    /// Warns that the backup lacks the fencing tokens of released locks, if any lock may have been
+    /// released.
     ///
-    /// Taking or queueing for a lock uses up a revision without changing a key. So a lock may have
-    /// been released if there are more revisions than the key changes and the current holders and
-    /// waiters account for.
+    /// The daemon doesn't report released locks, so they are inferred. Each key change uses up a
+    /// revision, and so does each request that takes or queues for a lock. Revisions that neither
+    /// the key changes nor the current holders and waiters explain may belong to released locks.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
@@ -530,9 +537,9 @@ impl LegacyBackupAttempt {
         Ok(floor)
     }
 
-    /// Warns that the backup lacks the history of prefixes that are no longer in raft mode. Watches
-    /// don't deliver that history. It is detected when the daemon counts more history events than
-    /// the watches have delivered.
+    /// Warns if the backup lacks the history of prefixes that have been switched out of raft mode.
+    /// The backup collects history through watches, which skip such prefixes. So some is missing if
+    /// the daemon reports more history events than the watches have delivered.
     fn note_unwatched_history(&mut self, changes: &BackupChangeRecorder) {
         let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
         let unseen = all.saturating_sub(changes.count_until(self.status.revision));
@@ -543,9 +550,8 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Reads the history of each of `keys`: its version at `floor`, the oldest revision that
-    /// compaction has left, and its later versions up to `revision`. Each version is paired with
-    /// the revision that wrote it.
+    /// Reads the versions of each of `keys`, from `floor` (the oldest revision not yet compacted)
+    /// up to `revision`. Returns one list per key, of pairs (revision of the change, version).
     fn versions(
         &mut self,
         keys: &[&Key],
@@ -666,9 +672,9 @@ fn entry(item: reply::Item) -> Result<Entry, CliError> {
     Ok(entry)
 }
 
-/// Converts the `get` reply for a key in causal mode into a backup item with its siblings
-/// (concurrent values). Returns `None` if the key no longer exists. If the reply omits the values
-/// of some siblings, adds the key to `cut`.
+/// Converts the `get` reply for a key in causal mode into a backup item, including the key's
+/// concurrent values (siblings). Returns `None` if the key no longer exists. `cut` collects the
+/// keys for which the reply lacked some of these values.
 fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
     let Some(item) = got.item else { return Ok(None) };
     let count = got.siblings.len();

@@ -71,8 +71,8 @@ pub(super) fn verify(path: &Path, output: &mut CliOutputStreams) -> Result<CliEx
     for Scan { chain, damage, .. } in scans {
         match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
             Ok(contents) => newest = Some(contents.head(None, true)),
-            // Both files are gone, so this is no damage: a running `backup --follow` has deleted
-            // this full backup and its changes since the directory was listed.
+            // If both the full backup and its file of changes are gone, don't report damage. A
+            // running `backup --follow` has deleted them since the directory was listed.
             Err(_) if [chain.full(), chain.changes()].iter().all(is_deleted) => {}
             Err(damage) => damages.push(damage),
         }
@@ -122,7 +122,8 @@ fn report_damages(
     last.map_or(Ok(()), |damage| Err(to_error(&damage)))
 }
 
-/// Reports as damaged each `.changes` file whose name does not identify a full backup.
+/// Returns a "full backup is missing" error for each `.changes` file in `names` that is not named
+/// `TIME_REVISION.changes`. That name is what links a file of changes to its full backup.
 fn orphans(names: &[String]) -> Vec<Damage> {
     let is_orphan = |name: &&String| {
         let has_chain = !Chain::traces_among(std::slice::from_ref(*name)).is_empty();

@@ -17,8 +17,9 @@ use crate::term::error::CliError;
 /// pieces but the first use them, which saves the base64 encoding and decoding.
 #[derive(Debug, Default)]
 pub(super) struct PieceRequester {
-    /// Whether the node accepts binary frames; `None` until it has been queried. Each `backup`
-    /// request resets this, because the connection may be new.
+    /// Whether the node can send backup data as binary frames instead of base64; `None` if it has
+    /// not been asked yet. It is reset at the start of each backup, because the connection may be
+    /// new.
     has_frames: Option<bool>,
 }
 

@@ -13,8 +13,8 @@ use crate::term::atomic_file::{AtomicFile, unwritable};
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// The highest N in `PATH.ENDING.N`, the name under which an old backup is preserved instead of
-/// being overwritten.
+/// An old backup that must not be overwritten is kept under a new name, such as `FILE.unreadable`.
+/// If that name is taken, a number up to this limit is appended.
 const KEPT_MAX: usize = 1_000;
 
 /// An unreadable old backup is preserved, rather than overwritten, only if it is larger than this.
@@ -48,8 +48,9 @@ pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
     AtomicFile::begin(path)
 }
 
-/// Moves the new backup into place. If the old file is unreadable or from another cluster, it is
-/// preserved under a new name: after a rebuild, it may be the only copy of the data.
+/// Moves the new backup into place. If the file that it replaces is unreadable or from another
+/// cluster, that file is kept under a new name. The cluster may have been recreated empty, which
+/// makes the old backup the only copy of its data.
 pub(super) fn finish(file: AtomicFile, output: &CliOutputStreams) -> Result<(), CliError> {
     let Some(unfinished) = &file.unfinished else { return file.finish() };
     let has_contents =

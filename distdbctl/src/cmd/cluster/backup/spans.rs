@@ -11,7 +11,8 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// A row of `backup show DIR`: a range of times and revisions, and what the backups have for it.
+/// A row of `backup show DIR`: a range of times and revisions, and either its final state hash or
+/// how much of it can be restored.
 #[derive(Debug, Serialize)]
 struct RestorableSpanRow {
     from: String,
@@ -22,7 +23,8 @@ struct RestorableSpanRow {
     last: BackupSpanDetailColumn,
 }
 
-/// The last column of a row of `backup show DIR`: the final state hash, or what can be restored.
+/// The last column of `backup show DIR`. `Hash` is the state hash at the end of a full backup and
+/// its later changes. `Restores` says how precisely a time span can be restored, such as "exact".
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum BackupSpanDetailColumn {
@@ -88,8 +90,8 @@ pub(super) fn show_chains(
     Ok(exit)
 }
 
-/// Tells the user about each `*.replaced` subdirectory of a backup directory. Such a subdirectory
-/// holds older backups that the cluster's current history does not continue.
+/// Tells the user about each `*.replaced` subdirectory of a backup directory. When a cluster is
+/// rolled back, `backup --follow` moves the backups of the lost revisions there.
 pub(super) fn note_replaced(directory: &Path, names: &[String], output: &CliOutputStreams) {
     for name in names.iter().filter(|name| name.ends_with(".replaced")) {
         let path = directory.join(name);

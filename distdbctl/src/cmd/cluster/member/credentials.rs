@@ -18,8 +18,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// How often `member rotate-key` checks whether the new TLS keys are in use. A rotation takes two
-/// heartbeats.
+/// How often `member rotate-key` checks whether the new TLS keys are in use. The switch to a new
+/// key takes about two heartbeat intervals.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn invite(request: Request) -> PreparedRequest {
@@ -59,8 +59,8 @@ pub(crate) fn withdraw(word: &str) -> Result<PreparedRequest, CliError> {
     }))
 }
 
-/// Runs `member rotate-key`, and waits until the new TLS keys are in use. If a member is down, it
-/// waits only until they are announced.
+/// Runs `member rotate-key`, and waits until the new TLS keys are in use. If any member is down, it
+/// waits only until the member list shows the new keys as pending (`next_key`).
 pub(crate) fn rotate_keys(
     client: &mut CliNodeClient,
     member: Option<String>,
@@ -135,8 +135,8 @@ fn begin_all_rotations(
         let request = Request::MemberRotateKey(RotateKey { member: Some(name.to_string()) });
         match (state != PeerState::Down).then(|| client.call(&request)) {
             Some(Ok(rotating)) => begun.push(rotating),
-            // A failed request is an error only if the member is still up. If it has gone down
-            // since it was listed, the next arm skips it.
+            // Fail only if the member is still up. If it has gone down since it was listed, the
+            // next arm adds it to the skipped members.
             Some(Err(error)) if !is_down(client, &name)? => return Err(error),
             Some(Err(_)) | None => absent.push(name),
         }

@@ -19,8 +19,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// How often `member swap` checks whether the former voter has become an observer. That happens
-/// with the leader's next heartbeat.
+/// How often `member swap` checks whether the voter that it demotes has become an observer (a
+/// non-voting member). The change takes effect with the leader's next heartbeat.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn prune(
@@ -84,8 +84,9 @@ pub(super) fn prepare_transfer(
     })
 }
 
-/// Runs `member swap`, and waits until the node shows the former voter as an observer, because a
-/// script may stop that member next.
+/// Runs `member swap`, which makes a voter and an observer (a non-voting member) trade roles. It
+/// returns only once the old voter is shown as an observer, because a script may stop that member
+/// next.
 pub(crate) fn swap(
     client: &mut CliNodeClient,
     (voter, observer): (String, String),

@@ -68,18 +68,20 @@ pub(super) struct SuspectPair {
     /// The indexes of the two nodes in the list of statuses.
     first: usize,
     second: usize,
-    /// Counts how often each XOR of the two nodes' state hashes was seen. If one value dominates,
-    /// the difference is lasting, rather than caused by writes in flight.
+    /// For each value of `hash_a XOR hash_b` (the two nodes' state hashes), the number of
+    /// comparisons that gave it. Writes in flight give a different value each time. A value that
+    /// keeps recurring means that the nodes' data really differs.
     ///
-    /// This works because a state hash is the XOR of one hash per replication mode. Writes that
-    /// both nodes have applied in one mode don't change the bits in which another mode differs.
+    /// The value can recur even under load, because a state hash is the XOR of one hash per
+    /// replication mode. If one mode differs, writes that both nodes have applied in other modes
+    /// cancel out.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
 impl SuspectPair {
-    /// Compares fresh statuses of the two nodes, and returns whether their state hashes still
-    /// differ. If they report the same applied index and causal clock, it also counts the XOR of
-    /// the hashes, for `is_lasting`.
+    /// Returns whether the state hashes in two fresh statuses of the nodes still differ. If both
+    /// nodes have applied the same writes (same Raft index and causal clock), it also records how
+    /// the hashes differ. `is_lasting` later checks whether the same difference keeps recurring.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
@@ -92,9 +94,9 @@ impl SuspectPair {
         self.samples_by_bits.values().any(|count| *count > 1 && count * 2 > samples)
     }
 
-    /// Whether the differing state hashes in `found` already prove that the two nodes hold
-    /// different data. They do if a write in flight can't be the cause: all keys are in raft mode,
-    /// or the nodes are in different clusters.
+    /// Whether one mismatch of the two nodes' state hashes proves that their data differs, so that
+    /// no further comparison is needed. That is so if the nodes are in different clusters. It is
+    /// also so if all keys are in raft mode, where the same applied index must give the same state.
     fn is_proven(&self, found: &[Status]) -> bool {
         let first = &found[self.first];
         has_only_raft_keys(first) || first.cluster != found[self.second].cluster

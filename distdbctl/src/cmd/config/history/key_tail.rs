@@ -18,12 +18,13 @@ use common::ops::request::Request;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// How many changes `history KEY --limit` requests at first, from the start of the history. If the
-/// key has no more than these, no search for its last changes is needed.
+/// `history KEY --limit N` first fetches this many of the key's oldest changes. If that is its
+/// whole history, the backward search for the last N changes is not needed.
 const FIRST_PAGE_CHANGES: u64 = 64;
 
-/// The search for a key's last changes reads backwards, in ranges of revisions. Each range is this
-/// many times as wide as the one before, until one holds too many changes.
+/// `history KEY --limit N` finds the last N changes by reading ranges of revisions, newest first.
+/// Each range is this many times as wide as the previous one, until a range holds more changes than
+/// are needed.
 const WINDOW_GROWTH: u64 = 8;
 
 /// Returns the oldest retained revision, and the last `limit` changes of `key`.
@@ -39,8 +40,9 @@ pub(super) fn last_versions(
     let line = client.call_raw(&request(None, page_limit), None)?;
     let first = decode::reply::<reply::History>(&line)?;
     let page = first.result.expect("a success has a result");
-    // `search` needs the revision at which the key's history ends. The reply's header gives that
-    // revision only for a key in raft mode.
+    // Searching backwards for the key's last changes needs the latest revision as a starting point.
+    // The reply's header gives it only for a key in raft mode. For other keys, the whole history is
+    // read instead.
     let last = first.header.revision.filter(|_| first.header.mode == Some(Mode::Raft));
     if let Some(last) = last.filter(|_| page.more && page_limit.is_some()) {
         let read = |from, count| client.call(&request(Some(from), Some(count)));
@@ -70,19 +72,21 @@ fn search(
     limit: usize,
     mut read: impl FnMut(u64, u64) -> Result<reply::History, CliError>,
 ) -> Result<(u64, VecDeque<Version>), CliError> {
-    // The loop moves `end` backwards, towards the oldest retained revision `floor`. Invariant:
-    // `latest` holds all of the key's changes from the revision `end` on.
+    // Walk backwards through the revisions: each pass reads a range that ends at `end`, and moves
+    // `end` down towards `floor`, the oldest revision not compacted. Invariant: `latest` holds all
+    // of the key's changes from `end` on.
     let Range { start: mut floor, mut end } = revisions;
     let mut latest = VecDeque::new();
     let mut width = limit as u64;
-    // Set once a range has held too many changes: the changes that are still needed are all at or
-    // after this revision.
+    // `None` until a range of revisions turns out to hold more changes than are needed. From then
+    // on, all changes still needed are known to be at or after this revision, and a binary search
+    // begins.
     let mut lower_bound: Option<u64> = None;
     while latest.len() < limit && floor < end {
         let missing = (limit - latest.len()) as u64;
-        // Binary search: read the newer half of the revisions from `lower_bound` to `end`. But read
-        // at least `missing` revisions. They can't hold too many changes, because a revision
-        // changes a key at most once.
+        // Binary search: read the newer half of `lower_bound..end`. But read at least as many
+        // revisions as there are changes still `missing`. A revision changes a key at most once, so
+        // such a range can't hold too many.
         if let Some(lower_bound) = lower_bound {
             width = missing.max(end.saturating_sub(lower_bound) / 2);
         }

@@ -30,9 +30,9 @@ use crate::term::output::CliOutputStreams;
 /// in a busy cluster compaction may delete that revision before the read arrives.
 const ATTEMPTS_MAX: usize = 10;
 
-/// `history --prefix --limit N` estimates where the last N changes begin, and replays from there.
-/// If that yields too few, it estimates again for the next of these multiples of N. An estimate can
-/// fall short if a transaction has written a key more than once.
+/// `history --prefix --limit N` estimates the revision at which the last N changes begin, and reads
+/// the history from there. If that yields fewer than N, it tries again, aiming for 4 × N and then
+/// 32 × N changes. The estimate can fall short if a transaction has written a key more than once.
 const ESTIMATE_MARGINS: [u64; 3] = [1, 4, 32];
 
 /// How often the node reports its progress on the watch that `history --prefix` uses to replay
@@ -119,8 +119,9 @@ fn rows_of_key(
     if floor > 1 && versions.len() < limit {
         let oldest;
         (floor, oldest) = at_oldest(floor, |at| item_at(client, key, at))?;
-        // Start with the value that the key had when the retained history begins. Skip that if no
-        // change was retained (`first` is 0): scripts rely on empty output in that case.
+        // Older history was compacted, so prepend a row for the value that the key had at the
+        // compaction revision. Skip that row if the key has not changed since (`first` is 0):
+        // scripts rely on empty output in that case.
         let first = versions.front().map_or(0, |first| first.revision);
         if let Some(item) = oldest.filter(|item| item.mod_revision < first) {
             versions.push_front(last_put(item));
@@ -183,8 +184,9 @@ fn replay_tail(
     Ok(None)
 }
 
-/// Returns the `limit` most recently written keys with `prefix`, as of `at`; it may return more.
-/// Among keys that were written in the same revision, those whose names sort later count as newer.
+/// Returns at least the `limit` most recently written keys with `prefix`, as of the revision or
+/// time `at` (or all keys, if there are fewer). Among keys written in the same revision, the one
+/// whose name sorts last counts as the newest.
 fn newest_items(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -202,9 +204,9 @@ fn newest_items(
     scan.limit = limit.max(1) as u64;
     let mut items = scan_items(client, scan.clone())?;
     if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
-        // The scan may have returned only some of the keys written in the revision `oldest`. It
-        // picks the names that sort first, but those that sort last are needed. So read that
-        // revision's keys again, in descending order of name.
+        // The limit may have cut off some of the keys that were written in the revision `oldest`.
+        // The scan breaks such ties in favor of the first names, but `history` needs the last
+        // names. So fetch that revision's keys again, in descending order of name.
         items.retain(|item| item.mod_revision > oldest);
         scan.sort = Sort::Key;
         scan.min_mod_revision = oldest;
@@ -212,8 +214,8 @@ fn newest_items(
         scan.limit -= items.len() as u64;
         items.extend(scan_items(client, scan)?);
     }
-    // `history` omits keys that are no longer in raft mode. If the scan returned any, fewer than
-    // `limit` keys could remain, so fall back to reading all keys.
+    // `history` shows only keys in raft mode. If some of the scanned keys are in another mode now,
+    // dropping them could leave fewer than `limit`. So read all keys with the prefix instead.
     if items.iter().any(|item| modes.mode_of(item.key.as_str()) != Mode::Raft) {
         return prefix_update::items_at(client, prefix, at, modes);
     }
@@ -335,8 +337,8 @@ pub(crate) fn item_at(
     client.call(&get).map(|reply: reply::Get| reply.item)
 }
 
-/// Builds the history entry for the put that wrote a stored item, when compaction has deleted the
-/// real entry. The put's author and time are unknown.
+/// Reconstructs from a key's stored value the history entry of the put that wrote it. This is used
+/// when compaction has deleted the real entry, so the author and time are unknown.
 fn last_put(Item { value, value_b64, mod_revision, version, .. }: Item) -> Version {
     let version = Some(version);
     Version {

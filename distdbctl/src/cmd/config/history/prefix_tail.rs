@@ -28,12 +28,13 @@ use common::ops::span::Span;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// To find where a prefix's last changes begin, the search samples its keys at evenly spaced past
-/// revisions. This is the number of such steps that span the whole history.
+/// `history --prefix --limit N` looks for the start of the last N changes by reading the prefix's
+/// keys at evenly spaced past revisions. The spacing is the length of the history divided by this
+/// number.
 const STRIDES: u64 = 64;
 
-/// The smallest step, in revisions, when the search for a prefix's last changes walks back through
-/// history. It keeps the search of a short history to a few round trips.
+/// The minimum spacing, in revisions, at which `history --prefix --limit` samples past states of
+/// the prefix. With this minimum, a short history takes only a few round trips.
 const STRIDE_MIN: u64 = 63;
 
 /// How many past revisions of a prefix are sampled in one round trip. Each sample is a scan that
@@ -126,9 +127,9 @@ impl TailSearch {
         self.samples = self.samples.split_off(&self.oldest);
     }
 
-    /// Returns the latest revision from which a replay should find at least `wanted` changes,
-    /// judging by the differences between the samples. `None` if the samples don't show that many
-    /// yet.
+    /// Returns the latest revision from which the history should hold at least `wanted` changes of
+    /// the prefix. The changes are counted by comparing the prefix's keys at the revisions sampled
+    /// so far. Returns `None` if the samples don't show that many changes yet.
     fn proven_start(&self) -> Option<u64> {
         let mut proven = 0;
         let earliest = self.intervals().find(|interval| {
@@ -147,9 +148,9 @@ impl TailSearch {
         if self.proven_start().is_some() || first <= self.oldest {
             return self.newest_unclear().map(|interval| interval.split()).unwrap_or_default();
         }
-        // Shortcut: if the only sample so far lists `wanted` keys, their puts are already enough
-        // changes. Sample just before the oldest of those puts. Stepping further back would cost
-        // the node more.
+        // Shortcut after the first sample, which lists the most recently written keys. If it has
+        // `wanted` keys, their puts alone are enough changes. So sample next just before the oldest
+        // of these puts, which costs the node less than stepping further back.
         let shows_enough = first == self.last && sample.newest.len() as u64 >= self.wanted;
         if let Some(item) = sample.newest.last().filter(|_| shows_enough) {
             return BTreeSet::from([item.mod_revision.saturating_sub(1).max(self.oldest)]);
@@ -158,16 +159,17 @@ impl TailSearch {
         (1..=SAMPLES_PER_ROUND).map(step_back).collect()
     }
 
-    /// Returns the newest interval between two samples that needs more samples inside it. That is
-    /// an interval which the replay would cover, and which may hold more changes than its two
-    /// samples reveal.
+    /// Returns the range of revisions in which to take more samples of the prefix's keys, or `None`
+    /// if no more are needed. It is the newest range between two samples that may hide changes
+    /// which those samples don't show. Ranges older than the last `wanted` changes are ignored.
     fn newest_unclear(&self) -> Option<SampleInterval<'_>> {
         let mut missing = self.wanted;
         let mut intervals = self.intervals().peekable();
         while let Some(interval) = intervals.next().filter(|_| missing > 0) {
             let proven = interval.proven_changes().min(missing);
-            // Samples miss keys that are created and deleted between them. That is more likely in
-            // this interval if keys were deleted in the one just before it.
+            // A key that is created and deleted between two samples shows up in neither. Such
+            // hidden changes are more likely in this range of revisions if keys were deleted in the
+            // next older range.
             let follows_deletion = intervals.peek().is_some_and(SampleInterval::loses_keys);
             let is_suspect = proven > 0 || follows_deletion || interval.width() > self.stride();
             if is_suspect && interval.width() > proven.max(1) {
@@ -178,9 +180,9 @@ impl TailSearch {
         None
     }
 
-    /// Returns the number of revisions between samples while the search steps back through history.
-    /// The number has no small prime factor. Otherwise, a key that is created and deleted every few
-    /// revisions could be absent from every sample.
+    /// Returns the distance, in revisions, between the past states of the prefix that are sampled.
+    /// It is not a multiple of 2, 3, 5 or 7, to avoid aliasing: a key that is created and deleted
+    /// every few revisions could otherwise be absent from every sample.
     fn stride(&self) -> u64 {
         let mut stride = (self.last.saturating_sub(self.oldest) / STRIDES).max(STRIDE_MIN);
         while [2, 3, 5, 7].iter().any(|factor| stride.is_multiple_of(*factor)) {
@@ -220,9 +222,9 @@ impl SampleInterval<'_> {
         self.later.key_count < self.earlier.key_count
     }
 
-    /// Returns a lower bound for the number of key changes in this interval, from comparing the
-    /// samples at its ends. The bound can be too high only if a transaction has written one key
-    /// twice: that adds two to the key's version, but is one change.
+    /// Returns how many key changes this range of revisions holds at least, by comparing the
+    /// prefix's keys at its two ends. It can overcount in one case: a transaction that writes a key
+    /// twice raises the key's version by two, but is a single change.
     fn proven_changes(&self) -> u64 {
         let puts: u64 = self.later.newest.iter().map(|item| self.proven_puts(item)).sum();
         let created_or_deleted = self.later.key_count.abs_diff(self.earlier.key_count);
@@ -241,8 +243,8 @@ impl SampleInterval<'_> {
         puts.min(item.mod_revision.saturating_sub(self.after))
     }
 
-    /// Returns the revisions inside this interval to sample next: evenly spaced ones, plus the
-    /// revision of the interval's newest put and the one before it.
+    /// Returns the revisions inside this range at which to read the prefix's keys next. They are
+    /// evenly spaced. The revisions at and just before the range's newest put are added.
     fn split(&self) -> BTreeSet<u64> {
         let step = (self.width() / SAMPLES_PER_ROUND) | 1;
         let spaced = (1..SAMPLES_PER_ROUND).map(|steps| self.until.saturating_sub(steps * step));

@@ -40,8 +40,8 @@ const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -she
 const SHORT_SWITCHES: &str = "rfpli";
 
 impl RewritableCommandLine {
-    /// Returns the words before `--` that are neither flags nor their values. The first of them
-    /// name the command.
+    /// Returns the positional words of a command line, up to any `--`. They begin with the
+    /// command's name: for `--host h member remove n1`, they are `member remove n1`.
     pub(in crate::cli::args) fn leading(words: &[OsString]) -> Vec<OsString> {
         let before_dashes = words.split(|word| word == "--").next().unwrap_or_default();
         FlagScanner { command: &ROOT, is_prefix_switch: false }
@@ -49,8 +49,8 @@ impl RewritableCommandLine {
             .operands
     }
 
-    /// Scans a line with a distdbctl command; `None` if it names no command. `words` excludes the
-    /// program's name.
+    /// Splits a command line in distdbctl's own syntax into command, flags and operands. `words`
+    /// excludes the program's name. Returns `None` if they name no distdbctl command.
     pub(crate) fn own(words: &[OsString]) -> Option<Self> {
         let leading = Self::leading(words);
         let (command, names) = find_command(leading.iter().map_while(|word| word.to_str()));
@@ -59,7 +59,8 @@ impl RewritableCommandLine {
         (!names.is_empty()).then(|| Self { command: names.join(" "), ..line })
     }
 
-    /// Scans a line with another tool's command.
+    /// Splits a command line in the syntax of another tool, such as etcdctl, into flags and
+    /// operands. The result carries the name of the corresponding distdbctl command.
     pub(in crate::cli::args::translation) fn foreign(
         words: &[OsString],
         syntax: &CliFlagSyntax<'_>,
@@ -75,9 +76,9 @@ impl RewritableCommandLine {
         Self { command: syntax.ours.to_owned(), is_renamed, ..line }
     }
 
-    /// Corrects an earlier parse that took `words` for the program to run, as in `lock NAME
-    /// PROGRAM`. Parses them again, adds their flags and operands to this line, and finds the real
-    /// start of the program.
+    /// Parses `words`, which were mistaken for the program that `lock` runs, as more flags and
+    /// operands followed by the real program. For example, in Consul's `lock -n 3 NAME PROGRAM`,
+    /// the first parse takes `3` for the lock's name and `NAME PROGRAM` for the program.
     pub(in crate::cli::args::translation) fn rescan_program(
         &mut self,
         words: &[OsString],
@@ -103,8 +104,9 @@ impl RewritableCommandLine {
     }
 }
 
-/// Returns the innermost distdbctl command that the first `words` name, and the names leading to
-/// it.
+/// Looks up the subcommand that `words` begin with. Returns its clap definition and its path: for
+/// `member remove n1`, the path is `["member", "remove"]`. With no match, it returns the root
+/// command and an empty path.
 fn find_command<'a>(words: impl Iterator<Item = &'a str>) -> (&'static Command, Vec<&'static str>) {
     let mut command = &*ROOT;
     let mut names = Vec::new();

@@ -14,8 +14,8 @@ pub(crate) const BATCH_MAX: usize = 128;
 /// The result of a read, and the revision in the header of its reply.
 pub(crate) type ReadAtRevision<R> = Result<(R, u64), CliError>;
 
-/// A dedicated connection for the many reads that back up a daemon of version 0.1. It bypasses the
-/// user's session, and never retries: after an error, the caller restarts the backup.
+/// A dedicated connection for the many reads that back up a daemon of version 0.1. It ignores the
+/// user's `--session` file. It never retries: after an error, the caller restarts the backup.
 #[derive(Debug)]
 pub(crate) struct LegacyBackupConnection {
     pub(crate) client: CliNodeClient,

@@ -20,8 +20,8 @@ use crate::term::error::CliError;
 pub(super) struct RecordedKeyChange {
     pub(super) revision: u64,
     pub(super) kind: EventKind,
-    /// How many changes the watches delivered before this one. It orders the changes that share a
-    /// revision.
+    /// The sequence number of this change, in order of arrival from the daemon. It breaks ties
+    /// between changes that have the same revision.
     position: usize,
 }
 
@@ -29,7 +29,8 @@ pub(super) struct RecordedKeyChange {
 pub(super) struct BackupChangeRecorder {
     daemon: LegacyBackupConnection,
     watches: Watches,
-    /// The backup's revision, or `u64::MAX` until that is known. Later changes are not recorded.
+    /// The last revision whose changes are recorded: the revision that the backup will have. It is
+    /// `u64::MAX` until that is known.
     last: u64,
     /// The revision from which the recorded changes are complete. It rises if the daemon compacts
     /// history that the watches have not delivered yet.
@@ -39,14 +40,14 @@ pub(super) struct BackupChangeRecorder {
 }
 
 impl BackupChangeRecorder {
-    /// If the watches that replay history deliver nothing for this long, they have probably caught
-    /// up.
+    /// The backup reads past changes through watches. If no event arrives for this long, the
+    /// watches have probably delivered all of the history.
     const QUIET: Duration = Duration::from_millis(50);
 
-    /// Starts recording all changes in raft mode from the revision `floor` on.
+    /// Starts recording the changes of all keys in raft mode, from the revision `floor` on.
     ///
-    /// A watch delivers such changes only if the watched prefix is itself in raft mode. So this
-    /// opens one watch for each raft prefix that is not inside another one.
+    /// One watch of all keys may not be enough: a watch delivers these changes only if its own
+    /// prefix is in raft mode. So this opens a watch for each outermost prefix in raft mode.
     pub(super) fn begin(
         other: &LegacyBackupConnection,
         modes: &ModeTable,

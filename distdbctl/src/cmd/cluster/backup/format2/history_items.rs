@@ -26,9 +26,11 @@ pub(super) struct HistoryEntry {
     uid: Option<u32>,
 }
 
-/// Converts a key's history into backup items, each paired with the revision that wrote it. `first`
-/// is the key's entry at the oldest retained revision, if it existed then. `versions` are its
-/// changes from that revision on.
+/// Converts a key's history into pairs (revision of the change, backup item).
+///
+/// - `first`: the key's entry as of the oldest revision that is not compacted; `None` if the key
+///   didn't exist then.
+/// - `versions`: the key's changes from that revision on.
 pub(super) fn to_backup_items(
     key: &Key,
     first: Option<Entry>,
@@ -42,8 +44,9 @@ pub(super) fn to_backup_items(
         let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
         let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
         let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
-        // A put at exactly the oldest retained revision is both in `first` and in `versions`. Don't
-        // add it twice; only copy its author, which `first` lacks.
+        // This change may already be in `items`: the list starts with the key's value at the oldest
+        // uncompacted revision, and this may be the put that wrote it. Then only fill in the
+        // author, which that item lacks.
         if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
             entry.author = author;
             continue;

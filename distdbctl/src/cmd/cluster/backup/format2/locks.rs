@@ -12,11 +12,11 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::term::client::CliNodeClient;
 
-/// The possible lock names found in a daemon's files. For each name, it maps the leases that
-/// requested the lock to whether they requested it as shared or exclusive.
+/// The candidate locks that a backup has found by searching a daemon's files: lock name, then the
+/// lease that requested the lock, then shared or exclusive.
 ///
-/// The value is `None` if the files show both. That can happen because the log also contains
-/// requests that had no effect, and locks that were released.
+/// The sharing is `None` if the files show both kinds for that lease. That can happen because the
+/// log also contains requests that had no effect, and locks that were released.
 pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// Finds the daemon's data directory through the `LOCK` file that its process has open. Returns
@@ -60,9 +60,9 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
     };
     for file in files.filter(|file| searched.insert(file.clone())) {
         if file.starts_with("snapshot-") {
-            // A snapshot encodes a lock as its name, its number of holders and waiters, and then
-            // the token, lease and sharing of the first. Where the locks begin is not known here,
-            // so try to decode one at every byte offset.
+            // Search the snapshot for locks. Their position is unknown, so try to decode one at
+            // every byte offset. A lock is encoded as: name, number of holders and waiters, and
+            // then the first holder's fencing token, lease and sharing (shared or exclusive).
             let head = snapshot_head(&directory.join(file)).unwrap_or_default();
             let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
             for lock in locks {
