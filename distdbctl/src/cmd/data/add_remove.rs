@@ -89,7 +89,8 @@ pub(crate) fn all(
     Ok(exit)
 }
 
-/// Adds to `error` that the `done` elements before the failed one were applied.
+/// Extends the `error` for one `element` of an `add` or `remove` command: it says that `done`
+/// earlier elements have already been applied.
 fn with_partial_progress(error: CliError, done: usize, element: &OsStr) -> CliError {
     if done == 0 {
         return error;

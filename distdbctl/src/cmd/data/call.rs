@@ -23,8 +23,8 @@ pub(crate) struct CallArgs {
     pub(crate) json: Option<String>,
 }
 
-/// The fields of a reply from which the `call` command learns whether the request failed, or a
-/// watch has ended.
+/// The fields that `distdbctl call` reads from a node's reply. `ok` and `error` show whether the
+/// request failed, and `end` shows that a watch has ended.
 #[derive(Deserialize)]
 struct ReplyStatusFields {
     ok: Option<bool>,

@@ -138,9 +138,9 @@ pub(crate) fn delete_any(
     }
 }
 
-/// Deletes the keys with a prefix one by one, after the node has refused to delete them in one
-/// request because they span several replication modes. Returns the node's `refusal` if `request`
-/// is not such a deletion.
+/// Deletes the keys with a prefix one by one. This is the fallback when the node refuses a single
+/// request, because the keys are in several replication modes. If the fallback doesn't apply to
+/// `request`, returns the node's error `refusal`.
 ///
 /// Don't call this with `--once`, which can deduplicate only a single request.
 fn delete_across_modes(

@@ -104,7 +104,7 @@ pub(crate) fn export(
 }
 
 /// Reads the keys to export, and passes them to `take`: first the UTF-8 keys, then the binary ones.
-/// If the keys were not all read as of one moment, returns the reason for that.
+/// Returns `None` if they form a consistent snapshot, or else the reason why they don't.
 fn read_all(
     client: &mut CliNodeClient,
     range: Range,
@@ -121,8 +121,8 @@ fn read_all(
     let why_inconsistent = spans_revisions.then_some("some keys are in causal or broadcast mode");
     let Some(at) = revision.map(Moment::Revision) else { return Ok(why_inconsistent) };
     let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
-        // The revision at which the UTF-8 keys were listed has been compacted, so no new list can
-        // start at it. Read the binary keys as they are now instead.
+        // The binary keys can't be read at the same revision as the UTF-8 keys, because that
+        // revision has been compacted since. Read their current values instead.
         Err(CliError { floor: Some(_), .. }) => {
             (binary_keys::has_any(client, &prefix, None)?, None)
         }
@@ -179,7 +179,8 @@ fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
     ))
 }
 
-/// Looks up what an export needs but a list reply lacks: modes, the elements of sets, and TTLs.
+/// Fetches the data that `export` needs but a `list` reply lacks: each key's replication mode, the
+/// elements of sets, and the TTLs of leases.
 struct KeyMetadataLookup {
     client: CliNodeClient,
     read: Option<Read>,
@@ -188,8 +189,8 @@ struct KeyMetadataLookup {
 }
 
 impl KeyMetadataLookup {
-    /// Lists the leases again if one of `items` has a lease whose TTL is not known yet. A lease
-    /// that is missing from the list has just ended, or the user is not allowed to see it.
+    /// Fetches the remaining TTLs of the leases that `items` are attached to, unless all are
+    /// cached. A lease that the node doesn't list has just ended, or is hidden from this user.
     fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
         let Self { client, read, ttls, .. } = self;
         let leases = items.iter().filter_map(|item| item.lease);

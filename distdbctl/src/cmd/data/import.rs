@@ -53,8 +53,8 @@ struct ImportSummary {
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
-    /// Whether the cluster was created in broadcast mode, so that no prefix can be switched to
-    /// another replication mode.
+    /// Whether the cluster was created in broadcast mode, where all keys must use that replication
+    /// mode. This selects the warning for a key that was exported from another mode.
     #[serde(skip)]
     has_fixed_mode: bool,
 }
@@ -129,11 +129,12 @@ pub(crate) fn import(
     })
 }
 
-/// Turns the input into requests, as the source of the pipeline.
+/// Reads the input of `import`, and yields the write requests to send, which are pipelined.
 struct KeyImporter {
     documents: ImportDocumentSplitter,
-    /// Shared with the main thread, which reads the warnings at the end. The sending thread may
-    /// still be waiting for input then, but holds no lock while it waits.
+    /// The parser's and the destination's state. The main thread also locks it, to read the
+    /// warnings when the import ends. That can't block on input: the sending thread releases the
+    /// mutex before it waits for more input.
     shared: Arc<Mutex<(ImportDocumentReader, ImportTarget)>>,
     bar: ProgressBar,
     is_input_finished: bool,
@@ -222,7 +223,8 @@ impl ImportSummary {
     }
 }
 
-/// Whether the failure concerns only this line, so that the import can continue.
+/// Whether the node's `error` rejects only the one key that was being written, so that `import` can
+/// continue with the other keys.
 fn concerns_only_one_key(error: &CliError) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
     lasting.map(CliErrorCode::Node).contains(&error.code)

@@ -165,7 +165,8 @@ pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCod
             return Ok(CliExitCode::DONE); // Ctrl-C is the normal way to stop.
         }
         let sent_at = Instant::now();
-        // Check the cluster's id first: a recreated cluster may have another lease with this id.
+        // Renew only if the node still belongs to the same cluster. If the cluster was recreated,
+        // the same lease id may now belong to another client.
         let renewal = cluster(client).and_then(|current| {
             if current.is_none() || current == original_cluster {
                 renew(client)

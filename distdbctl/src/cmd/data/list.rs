@@ -73,7 +73,7 @@ struct KeyCountOutput {
 }
 
 /// Prepares the request for `list`. Pages are printed as they arrive, so a long list needs only the
-/// memory of one page. In raft mode, all pages are as of the revision of the first.
+/// memory of one page. In raft mode, all pages are read at the same revision.
 pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
     let sort = list.sort_by.map_or(Sort::Key, Sort::from);
     let values = list.values;

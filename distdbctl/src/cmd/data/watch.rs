@@ -65,8 +65,8 @@ pub(crate) fn watch(
     }
     let is_initial = watch.initial && from.is_none();
     if is_initial {
-        // With `--cursor`, deliver all existing keys for `--initial`, even beyond `--count`,
-        // because the cursor file can't record that only some of them were delivered.
+        // The `--cursor` file can't record that only some of the existing keys were delivered. So
+        // with a cursor, `--initial` delivers all of them, even if that exceeds `--count`.
         consumer.is_indivisible = cursor.is_some();
         match take_initial(&mut client, &spec, &mut consumer, output)? {
             InitialWatchKeysOutcome::DeliveredAt(revision) => from = Some(revision + 1),
@@ -97,9 +97,9 @@ pub(crate) fn watch(
     RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
-/// Replaces the misleading hint of the error that a node of version 0.1 returns for `watch
-/// --initial` outside raft mode. Only that case gives `compacted` without a compaction revision.
-/// Other errors are returned unchanged.
+/// Fixes the hint in the error that a node of version 0.1 returns for `watch --initial` outside
+/// raft mode. That error is recognized as a misleading `compacted` that names no compaction
+/// revision. Other errors are returned unchanged.
 fn with_initial_hint(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
         return error;
@@ -110,8 +110,8 @@ fn with_initial_hint(error: CliError) -> CliError {
     )
 }
 
-/// Fails if the cluster has not reached `handled`, the last revision that this watch has handled.
-/// Such a cluster was restored from an older backup, so the watch can't resume in its history.
+/// Checks that the watch can resume after `handled`, the revision saved in its `--cursor` file.
+/// Fails if the cluster never had that revision, as after a restore from an older backup.
 fn check_reached(
     client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
@@ -120,8 +120,9 @@ fn check_reached(
 ) -> Result<(), CliError> {
     match client.call_until::<IgnoredAny>(&has_reached(&spec.selection, handled), deadline) {
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
-            // A node of version 0.1 refuses the read level `seen` with the same error. From such a
-            // node, the error does not mean that the cluster lacks the revision.
+            // `BadRequest` normally means that the cluster never had the revision. But a node of
+            // version 0.1 also returns it because it doesn't support the consistency level `seen`,
+            // which this read uses. Ignore the error from such a node.
             let hello =
                 client.call_until(&Request::Hello, deadline).ok().and_then(|reply| reply.result);
             let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
@@ -145,7 +146,7 @@ fn watched_keys(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError
     Ok((span.cover(), (binary.is_on || bounds.are_given()).then_some(span)))
 }
 
-/// What to watch. The request is built from this, for the first node and for any later one.
+/// The parameters of a watch. They are kept so that the request can be rebuilt after a reconnect.
 struct WatchRequestSpec {
     selection: Selection,
     /// The exact keys to watch, if `--start`, `--end` or `--binary` is given. The watch then uses a
@@ -176,8 +177,9 @@ impl WatchRequestSpec {
         }
     }
 
-    /// Builds the watch request. `--only` is not sent to the node: the client must see all changes
-    /// to know which keys exist, so that it can detect deletions that it has missed.
+    /// Builds the watch request. The `--only` filter is applied in the client, not sent to the
+    /// node. The client needs all events to track which keys exist, and so to detect missed
+    /// deletions.
     fn request(&self, from: Option<u64>) -> Request {
         if let Some(span) = self.span.clone() {
             let mut watch = WatchRange::new(span);
@@ -205,8 +207,9 @@ enum InitialWatchKeysOutcome {
     Over(ProcessTermination),
 }
 
-/// Delivers the existing keys in raft mode, page by page, all as of one revision. The keys in other
-/// modes arrive through the watch itself.
+/// Delivers the existing keys for `watch --initial`, page by page, all read at one revision. This
+/// covers only keys in raft mode. For other replication modes, the watch itself sends current
+/// values.
 fn take_initial(
     client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
@@ -236,8 +239,8 @@ struct RunningWatch<'a> {
     cursor: Option<WatchCursorFile>,
 }
 
-/// The most pending changes that are collected for one delivery. The rest wait in the socket and at
-/// the node.
+/// The most changes that `watch` collects into one batch before it delivers them. Further changes
+/// wait in the socket and at the node.
 const EVENTS_MAX: usize = 10_000;
 
 /// The most bytes of pending changes, as received, that are collected for one delivery.

@@ -64,7 +64,8 @@ pub(crate) struct ExecArgs {
     command: Vec<OsString>,
 }
 
-/// A command that fails this soon after a restart has probably rejected its new variables.
+/// If the user's command fails within this time after `exec --restart` gave it new environment
+/// variables, `exec` warns that the change is the likely cause.
 const EARLY_FAILURE_MAX: Duration = Duration::from_secs(15);
 
 const BAD_CHANGE: &str = "warning: the command failed after its variables changed; undo the \
@@ -105,7 +106,8 @@ pub(crate) fn exec(
         output.style(),
     )?;
     let mut command = RestartableCommand::start(args, variables, signals, output)?;
-    // Keys that give no usable variables only cause a warning; the command keeps running.
+    // Returns the new environment variables if the keys have changed. If the command could not use
+    // them, it prints a warning and returns `None`, so that the command keeps running.
     let take_update = |command: &RestartableCommand<'_>| {
         let new = args.naming.variables(&prefix, &updates.take()?, output);
         let new = command::usable(new).and_then(|new| command.check_start(&new).map(|()| new));

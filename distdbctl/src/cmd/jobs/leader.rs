@@ -28,8 +28,9 @@ pub(crate) struct LeaderArgs {
     pub(crate) name: OsString,
 }
 
-/// How long one request waits for a new leader. The node may be cut off without noticing, so the
-/// request is then repeated, at another node if there is one.
+/// The timeout of one long poll for a change of the election's leader. It is finite because the
+/// node may be partitioned without noticing. The poll is then repeated, at another node if
+/// possible.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
@@ -73,8 +74,8 @@ pub(crate) fn observe(
     let mut client = CliNodeClient::lasting(globals)?;
     let mut outage = OutageReporter::default();
     let first: Holder = client.call(&request(name, None))?;
-    // Each request blocks until a leader succeeds the one with the fencing token `token`. If there
-    // is no leader, pass 0, which no leader ever has: a request without a token would not block.
+    // Each request blocks until a new leader replaces the one with the fencing token `token`. While
+    // there is no leader, use 0, which no leader has; a request without a token would not block.
     let mut token = first.token.unwrap_or(0);
     print(first, output)?;
     loop {
@@ -101,7 +102,8 @@ pub(crate) fn observe(
     }
 }
 
-/// Waits for the holder that follows the one with `token`, and returns it.
+/// Waits until the election's leader is no longer the one with the fencing token `token`, and
+/// returns the node's reply about the new leader.
 fn next_holder(client: &mut CliNodeClient, name: &Key, token: u64) -> Result<Holder, CliError> {
     let asked_at = Instant::now();
     let call = Call { timeout: Some(POLL_TIMEOUT), ..Call::new(request(name, Some(token))) };

@@ -99,8 +99,9 @@ fn run_if_due(
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), locking::host_and_pid().as_bytes()].concat();
-    // Before running the job, test that its success can be stored, by rewriting the key's old
-    // value. If permission or space were lacking, every call of `once` would run the job again.
+    // Before running the job, check that its success can be recorded, by writing the key's old
+    // value back. If that write were denied or over quota only after the job, every call of `once`
+    // would run the job again.
     write_fenced(held, name, done.into_bytes())?;
     write_fenced(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;

@@ -60,7 +60,8 @@ pub(crate) fn queue(
     }
 }
 
-/// The value of `taken/ID` while a failed item waits for its next try.
+/// The value of a queue item's key `taken/ID` while the item waits out its retry delay after a
+/// failure. Otherwise that key names the worker that has the item.
 const DELAYED: &str = "--retry-after";
 
 /// The width to which item ids are padded with zeros, so that their keys sort in numeric order.
@@ -143,7 +144,8 @@ fn push(
 ) -> Result<CliExitCode, CliError> {
     let queue = QueueKeys::named(&push.name);
     let value = operands::value(&push.source)?;
-    // Report a failure here as not applied: at worst an id is skipped, which does no harm.
+    // If allocating the id fails, tell the user that the push surely had no effect. The id counter
+    // may have advanced, but a skipped id does no harm.
     let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
     // Keep 10% of the quota free. Taking an item needs space too, so a queue that filled the quota
     // could never be emptied.

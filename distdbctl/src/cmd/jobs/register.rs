@@ -153,8 +153,9 @@ fn identify(
     let first = nodes.iter().find(|node| !node.is_empty());
     if !args.start_anyway {
         let hello: Hello = client.call(&Request::Hello)?;
-        // The instance name defaults to the node's name. With several `--node` flags, use the
-        // first, because the node that answered may be a fallback on another machine.
+        // The instance name defaults to the name of the node that answered. But with several
+        // `--node` flags, that may be a fallback node on another machine, so use the first flag
+        // instead.
         let named = args.instance.as_ref().or(first.filter(|_| nodes.len() > 1));
         return Ok((named.cloned().unwrap_or_else(|| hello.node.to_string()), Some(hello)));
     }

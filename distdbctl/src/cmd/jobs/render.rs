@@ -38,7 +38,8 @@ pub(crate) fn render(
     args: &RenderArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // Load the template first: it may be an inherited descriptor, which the next step closes.
+    // Load the template first. Its path may name an inherited file descriptor, such as `/dev/fd/3`,
+    // and `RenderOutputFile::new` closes those.
     let source = TemplateFile::load(args, output)?;
     let target = RenderOutputFile::new(args)?;
     let keys = KeyFollower::new(globals, source.selections(), args.first_read)?;
@@ -109,9 +110,8 @@ impl RenderLoop<'_> {
                 }
             }
             let is_restored = self.target.restore(self.source.mode(), output);
-            // The first render normally waits until the watches have started, which needs a
-            // majority of the cluster. If the user allows a stale first read, render at once
-            // instead.
+            // Render if a retry is due. Also do the first render at once if the user allows stale
+            // data. Normally it waits until the watches have started, which needs a quorum.
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now())
                 || self.is_first && self.args.first_read.may_be_stale();
             if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {
@@ -120,8 +120,8 @@ impl RenderLoop<'_> {
         }
     }
 
-    /// Waits for a change, and then until the changes settle. Also returns when a retry or a poll
-    /// of the output file is due.
+    /// Waits until a key that the template uses changes, and then until no key has changed for
+    /// `--settle`. Returns early when it is time to retry, or to check that the output file exists.
     fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
         let look_at = Instant::now() + POLL_INTERVAL;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
@@ -166,7 +166,8 @@ impl RenderLoop<'_> {
         Ok(())
     }
 
-    /// Reads the keys and renders the template. From then on, the keys that it used are watched.
+    /// Reads the keys and renders the template. The keys that the template used are then watched
+    /// for changes.
     fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
         let mut client = self.keys.client();
         let hello = match self.hello.take() {

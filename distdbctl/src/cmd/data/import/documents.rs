@@ -10,8 +10,8 @@ use crate::formats::json_nesting::JsonNesting;
 use crate::support::pipeline::{self, PipelineInput};
 use crate::term::error::CliError;
 
-/// The largest document, since a document and its keys are held in memory. An input of JSON lines
-/// has no limit on its total size, because each line is a document.
+/// The size limit for one document (a JSON value or a .env file) in the input of `import`, which
+/// holds each document in memory. JSON lines have no total limit, as each line is a document.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Reads an input, and yields one document at a time.

@@ -14,12 +14,12 @@ use common::ops::span::Span;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// A cache of the existing keys with a prefix. It reads only the pages that imported keys fall
-/// into.
+/// Tells `import` whether a key already exists in the cluster. It lists the keys below `prefix`
+/// lazily, fetching and caching only the pages that would contain an imported key.
 pub(super) struct ExistingKeyLookup {
     prefix: String,
-    /// Maps the first key of each page that was read to the first key of the next page. `None`
-    /// stands for the start or the end of the prefix.
+    /// The key ranges that have been listed so far, as a map from start key to exclusive end key.
+    /// `None` means that the range is unbounded on that side.
     pages: BTreeMap<Option<Key>, Option<Key>>,
     keys: BTreeSet<Key>,
     /// Whether the pages include binary keys. They are requested only when needed, because an older

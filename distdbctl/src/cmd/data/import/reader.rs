@@ -24,18 +24,21 @@ pub(super) struct ImportDocumentReader {
     from: Option<ImportFormat>,
     entries: ImportEntries,
     documents: u64,
-    /// The input line of a JSON object that is read as a plain map from keys to values. Such an
-    /// object must be the whole input, so its keys are not imported until the input has ended.
+    /// `Some` if the input began with a JSON object like `{"key1": "value1", ...}`; it holds that
+    /// object's line number. Nothing may follow such an object, so its keys are held back until the
+    /// end of the input.
     flat_line: Option<u64>,
-    /// Whether the input's entries that look like etcd's or Consul's are base64-encoded. The first
-    /// entry that gives evidence decides for the whole input; until then, this is `None`.
+    /// Whether to base64-decode input entries that have the field names of an etcd or Consul
+    /// export. It is `None` until one entry shows whether it is base64; that decides for the whole
+    /// input.
     is_encoded: Option<bool>,
-    /// Whether an earlier entry of the input did not look like base64. If so, `import` no longer
-    /// warns about values that happen to look like base64.
+    /// Whether `import` has seen an entry that did not look like base64. The input is then taken to
+    /// be plain text, so later values that happen to look like base64 cause no warning.
     has_had_text: bool,
-    /// The number of lines read from an export whose end marker has not been seen yet.
+    /// The number of lines read from the output of `distdbctl export`. It is reset by that output's
+    /// final line, the end marker, so a nonzero count at the end means that the input is truncated.
     unterminated_lines: u64,
-    /// Whether etcd's last response says that it omitted further keys.
+    /// Whether the last etcd range response in the input was incomplete, as with `"more": true`.
     has_more: bool,
 }
 
@@ -53,8 +56,8 @@ impl ImportDocumentReader {
         }
     }
 
-    /// Parses a document, and queues its entries. After an error, the caller must not take any
-    /// entry.
+    /// Parses one JSON value or .env file of the input, and queues its key-value entries for
+    /// import. After an error, the caller must not import any of the queued entries.
     pub(super) fn read(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         self.documents += 1;
         if let Some(line) = self.flat_line {
@@ -156,8 +159,8 @@ impl ImportDocumentReader {
         }
     }
 
-    /// Returns whether `object` is the end marker of an export. If its line count is right, the
-    /// export is recorded as complete.
+    /// Returns whether `object` is the end marker, the last line that `distdbctl export` writes. If
+    /// the line count in it matches the lines read, the export is recorded as complete.
     fn take_trailer(&mut self, object: &OrderedJsonObject, text: &str) -> bool {
         let trailer =
             object.get("end").and_then(|_| serde_json::from_str::<ExportTrailer>(text).ok());
@@ -173,8 +176,9 @@ impl ImportDocumentReader {
             (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
             (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
             (None, ImportRecordDialect::Consul) if is_in_array => {
-                // Consul encodes values in base64, but this array may only resemble its output.
-                // Decoding is a guess until some value has decoded to readable text.
+                // The field names suggest a Consul export, so decode the values from base64. The
+                // array may only resemble such an export, so warn about ambiguous values until one
+                // value has decoded to readable text.
                 let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);
@@ -306,7 +310,8 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
         let why = error.to_string();
         let why = shown(why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why));
         let why = tree::json::extension_at(text, &error).unwrap_or(&why);
-        // serde_json reports column 0 for the newline that ends the previous line.
+        // Count the lines from the start of `text` to the error. For an error at a newline,
+        // serde_json reports column 0 of the next line, so subtract one more in that case.
         let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
         let begin = if later > 0 {
             format!(", in the JSON value that begins on line {line}")

@@ -18,11 +18,12 @@ use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject, decoded};
 use crate::term::error::CliError;
 
-/// The fields of a plain record that `import` uses.
+/// The JSON fields that `import` reads from an input entry in distdb's own format.
 const OWN_FIELDS: [&str; 8] =
     ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
 
-/// The fields in the output of `list`, `get` and etcd that `import` ignores without a warning.
+/// Metadata fields that `distdbctl list`, `distdbctl get` and etcd print with a key. `import`
+/// ignores them in its input, without the usual warning about unknown fields.
 const HISTORY_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "found"];
 
 const ETCD_FIELDS: [&str; 6] =
@@ -103,7 +104,7 @@ impl<'a> ImportRecord<'a> {
         Err(wrong(self.line, &why).with_hint(hint))
     }
 
-    /// Whether `distdbctl export` has written the record; only that adds the field `mode`.
+    /// Whether this JSON object comes from `distdbctl export`, the only source that writes `mode`.
     pub(super) fn is_exported(&self) -> bool {
         self.object.get("mode").is_some()
     }
@@ -142,8 +143,9 @@ impl<'a> ImportRecord<'a> {
         Ok(key)
     }
 
-    /// Whether the field `value` looks like base64-encoded text. That happens if the user has
-    /// filtered etcd's or Consul's output with jq, removing the fields that identify the format.
+    /// Whether the field `value` looks like base64-encoded text, so that `import` should warn
+    /// before storing it undecoded. Such input arises when a user filters an etcd or Consul export
+    /// with jq, and drops the fields by which `import` recognizes the format.
     pub(super) fn looks_encoded(&self) -> bool {
         let is_listed = self.is_set("version") && !self.is_base64("key");
         !self.is_exported() && !is_listed && self.is_base64("value")

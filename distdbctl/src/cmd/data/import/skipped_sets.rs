@@ -12,12 +12,12 @@ use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 
-/// The existing sets that `import` has skipped, and how many of the input's elements each is
-/// missing.
+/// Tracks the set-valued keys that `import --on-conflict skip` has skipped because they exist, in
+/// order to warn if the stored set lacks elements that are in the input.
 #[derive(Default)]
 pub(super) struct SkippedSets {
-    /// For each set, how many elements of the input it doesn't contain. Sets with all of them are
-    /// omitted.
+    /// For each skipped set: how many of the input's elements are missing from the stored set. A
+    /// set that is missing none has no entry.
     lacking: BTreeMap<Key, usize>,
     /// The set that was read last, with its elements. One set is enough as a cache, because an
     /// export lists a set's elements consecutively.
@@ -44,7 +44,8 @@ impl SkippedSets {
         Ok(())
     }
 
-    /// One warning for each set that lacks elements of the input.
+    /// Returns a warning for each existing set that `import` skipped although the input has further
+    /// elements for it.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         self.lacking.iter().map(|(key, count)| {
             let noun = if *count == 1 { "element" } else { "elements" };

@@ -18,8 +18,8 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiag
     if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
     }
-    // For compatibility with older scripts, first try to parse the text with `#` as an ordinary
-    // word rather than the start of a comment. So `list # ; get a` lists the prefix `#`.
+    // Older scripts may use `#` as an argument: `list # ; get a` lists the prefix `#`. To keep them
+    // working, first try to parse the text with `#` comments disabled.
     let mut plain = TxnParser::new(text);
     plain.words.resume(text, 0, TxnDialect::Uncommented);
     if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
@@ -78,8 +78,9 @@ fn etcd_line(parser: &mut TxnParser<'_>, section: usize) -> Result<(), TxnDiagno
     if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
 }
 
-/// Refuses a text that means different things to etcdctl and distdb: an empty line, and then two
-/// groups of operations. etcdctl would run only the first group, and distdb both.
+/// Refuses a transaction text that etcdctl would run differently: one that begins with an empty
+/// line, and has another between its operations. etcdctl takes the second empty line as the start
+/// of the else branch, whereas distdb would run all operations.
 fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDiagnostic> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
@@ -92,8 +93,8 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
     if line_ends > usize::from(!is_all_else) {
         return Err(parser.words.diagnostic_at(between, what));
     }
-    // After two leading empty lines, etcdctl would read all operations as the else branch. Warn
-    // instead of failing, because scripts written for earlier distdb releases may begin like that.
+    // The text begins with two empty lines, so etcdctl would read all its operations as the else
+    // branch. Only warn, because scripts written for earlier distdb releases may begin like that.
     if is_all_else && !has_semicolon {
         parser.words.warn(between, what.to_owned());
     }

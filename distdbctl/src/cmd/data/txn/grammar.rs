@@ -56,22 +56,24 @@ pub(super) struct TxnParser<'a> {
     pub(super) words: TxnLexer<'a>,
     /// The transaction being built. While a nested transaction is parsed, this is the nested one.
     transaction: Transaction,
-    /// Whether the transaction gives a range by its start or end key. It must then be sent as a
-    /// `transact` request, because the simpler `txn` request has no such ranges.
+    /// Whether the transaction contains a key range with an explicit start or end. The protocol's
+    /// `txn` request can't express that, so the more general `transact` request must be sent.
     has_bounds: bool,
     /// How many transactions enclose the one that is being parsed.
     depth: usize,
     separators: TxnOpSeparators,
-    /// Whether the current operation's name has upper-case letters, as in `LIST`. If so, a
-    /// following upper-case word such as `END` is read as a keyword rather than as an argument.
+    /// Whether the name of the operation being parsed has upper-case letters. If so, upper-case
+    /// keywords are recognized after it: `END` is a keyword in `LIST END`, but a prefix in
+    /// `list END`.
     is_verb_uppercase: bool,
 }
 
-/// How the operations of a text are separated. This helps to tell distdb's form from etcdctl's.
+/// Records which separators (line breaks, `;`) the parser saw between a transaction's operations.
+/// They help to detect a text that was written for etcdctl, and means something else in distdb.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TxnOpSeparators {
-    /// The most line breaks seen between two consecutive operations that no `;` separates. Two or
-    /// more mean an empty line, which in etcdctl's syntax would end a branch.
+    /// The largest number of line breaks between two adjacent operations, ignoring gaps with a `;`.
+    /// Two or more mean an empty line, which in etcdctl's syntax would end a branch.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
 }
@@ -160,8 +162,9 @@ impl<'a> TxnParser<'a> {
     }
 
     fn request(&self) -> Result<Request, Failure> {
-        // A transaction with nesting is sent as a `transact` request instead of `txn`, so the
-        // limits of `transact` apply to the nested part too.
+        // Inside a nested `if`, build the general `transact` request rather than the simpler `txn`.
+        // The whole transaction will be sent as `transact`, so that request's limits must apply
+        // here.
         txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
     }
 
@@ -221,8 +224,9 @@ impl<'a> TxnParser<'a> {
         found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
     }
 
-    /// Rejects `<=` and `>=` between a key's bytes and a number, because 10 would be less than 9.
-    /// `<` and `>` only get a warning, because scripts written for earlier releases use them so.
+    /// Guards against a condition such as `count >= 10`, which compares bytes rather than numbers,
+    /// so that "10" is less than "9". `<=` and `>=` are an error. `<` and `>` only get a warning,
+    /// because scripts written for earlier releases use them that way.
     fn check_order(
         &mut self,
         start: usize,
@@ -399,8 +403,8 @@ impl<'a> TxnParser<'a> {
     /// taken in its place.
     fn argument(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.words.next_required();
-        // A keyword at the start of a line means that the argument is missing. But if the
-        // operation's name is in lower case (`put`), an upper-case word (`GET`) is an argument.
+        // If the next word is a keyword at the start of a line, the argument is missing. After a
+        // lower-case operation such as `put`, only lower-case keywords count: `GET` is an argument.
         let word = self.words.bare(start);
         if (self.is_verb_uppercase || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));
@@ -470,8 +474,8 @@ fn scan(span: Span) -> Step {
     Step::Scan(Scan::new(span))
 }
 
-/// Whether a condition orders bytes against a number, which the user probably meant as a numeric
-/// comparison.
+/// Whether a condition compares a key's bytes with a number by `<`, `>`, `<=` or `>=`. The user
+/// then probably meant a numeric comparison.
 pub(super) fn orders_number_as_bytes(relation: Relation, value: &Value) -> bool {
     !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }

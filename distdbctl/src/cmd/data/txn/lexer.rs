@@ -91,14 +91,14 @@ impl<'a> TxnLexer<'a> {
         self.warnings
     }
 
-    /// Returns the offset of the next word, at a point where the line may end, so `# ` begins a
-    /// comment.
+    /// Returns the offset of the next word, skipping white space and comments. Use it where no
+    /// further word is required on the line, because it also skips a trailing `# comment`.
     pub(super) fn next(&self) -> usize {
         self.skip(true)
     }
 
-    /// Returns the offset of the next word, at a point where one is required. There, `#` is a word
-    /// unless it begins a line.
+    /// Returns the offset of the next word, where the grammar requires one. It skips only
+    /// whole-line comments, so that a `#` in the middle of a line can be the required word.
     pub(super) fn next_required(&self) -> usize {
         self.skip(false)
     }
@@ -141,7 +141,7 @@ impl<'a> TxnLexer<'a> {
     /// Whether the next word is one of `keywords`. Letter case is ignored, except in flags.
     pub(super) fn is_at(&self, keywords: &[&str]) -> bool {
         let word = self.bare(self.next());
-        // Flags are case-sensitive, so `--ALL` is a key.
+        // Match flags case-sensitively: `--ALL` is read as a key name, not as the flag `--all`.
         let is_flag = word.starts_with('-');
         keywords
             .iter()
@@ -204,7 +204,8 @@ impl<'a> TxnLexer<'a> {
         self.diagnostic_at(offset, format!("expected {what}, found {found}"))
     }
 
-    /// Returns the error for `what` being missing after the last word that was consumed.
+    /// Returns the error "expected `what`, found the end (of the line)". It points just after the
+    /// last word that was consumed.
     pub(super) fn missing(&self, what: &str) -> TxnDiagnostic {
         let is_all = self.dialect == TxnDialect::Own && self.is_at_end();
         let end = if is_all { "the end" } else { "the end of the line" };
@@ -229,8 +230,8 @@ impl<'a> TxnLexer<'a> {
         self.at = word;
     }
 
-    /// Returns the offset after the next white space and comments. A line that begins with `#` is a
-    /// comment. If the line `may_end` here, so is the rest of the line after `# `.
+    /// Returns the offset of the next word, skipping white space and comments. A line that begins
+    /// with `#` is a comment. If `may_end` is true, `# ` also starts a comment in mid-line.
     fn skip(&self, may_end: bool) -> usize {
         let mut rest = &self.text[self.at..];
         loop {

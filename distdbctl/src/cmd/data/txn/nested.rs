@@ -19,7 +19,8 @@ use super::{TxnDiagnostic, TxnDialect, TxnParser, TxnWord};
 
 impl TxnParser<'_> {
     /// Parses the next operation if it is `touch` or a nested `if`. For any other operation,
-    /// consumes nothing and returns `None`. In both cases, it updates `is_verb_uppercase`.
+    /// consumes nothing and returns `None`. Either way, it records in `is_verb_uppercase` whether
+    /// the operation's name has upper-case letters.
     pub(super) fn general_op(&mut self) -> Result<Option<Step>, TxnDiagnostic> {
         let (verb, _) = self.words.look_ahead();
         self.is_verb_uppercase = verb.contains(char::is_uppercase);
@@ -58,8 +59,9 @@ impl TxnParser<'_> {
         Ok(is_range.then(|| Span::Range { start: start.unwrap_or_default(), end }))
     }
 
-    /// Parses the flag `name` if it comes next, and returns its value. If no value follows, the
-    /// word is left to be read as a key.
+    /// Parses the flag `name`, such as `--start`, if it comes next, and returns its value. If no
+    /// value follows the flag, returns `None` and consumes nothing, so that it is read as a key
+    /// name.
     fn flag(&mut self, name: &str) -> Result<Option<String>, TxnDiagnostic> {
         let (_, after) = self.words.look_ahead();
         if matches!(after, None | Some(';' | ')')) || !self.words.take(name) {

@@ -14,7 +14,8 @@ use crate::term::client::decode;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// The JSON output of `txn`, whose form depends on the operation that was sent.
+/// The JSON output of `distdbctl txn`: the node's reply to either a `txn` request (`Simple`) or a
+/// `transact` request (`General`).
 #[derive(Serialize)]
 #[serde(untagged)]
 enum TxnJsonOutput {
@@ -22,8 +23,8 @@ enum TxnJsonOutput {
     General(Transacted),
 }
 
-/// The warning for scripts written for etcdctl, which look for the word `FAILURE` instead of
-/// checking the exit code.
+/// The warning when the condition of a transaction in etcdctl's syntax is false. A script written
+/// for etcdctl may look for the word `FAILURE` on stdout, which distdbctl doesn't print.
 const FALSE_IN_ETCDCTL_SYNTAX: &str = "warning: the condition was false; unlike etcdctl, txn prints \
     neither SUCCESS nor FAILURE on stdout, so check for exit code 3";
 
@@ -42,8 +43,8 @@ pub(super) fn answer(
     let operation = txn::general(request).expect("only valid transactions are sent");
     add_lines(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
-    // A truncated list in the results makes the command fail, but only for a `transact` request.
-    // For compatibility, the simpler `txn` request still exits with success.
+    // If the node truncated a list in the results, there is a warning, and the command fails. For
+    // backward compatibility, it still succeeds if it sent the simple `txn` request.
     let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
     if is_etcdctl_syntax && !done.succeeded {
         warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());
@@ -54,8 +55,8 @@ pub(super) fn answer(
     Ok(Box::new(printed.or(is_ok, CliExitCode::BAD_DATA).with_warning(warning)))
 }
 
-/// Adds one line for each step to `lines`: the name of its command, and what that command would
-/// print.
+/// Appends one output line to `lines` for each executed operation of a transaction: its name, such
+/// as `get`, and then its result.
 fn add_lines(
     steps: &[Step],
     results: &[StepDone],

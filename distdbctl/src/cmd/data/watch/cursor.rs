@@ -17,7 +17,8 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::state_file::StateFile;
 
-/// How often an idle watch saves its position, so that compaction does not overtake it.
+/// How often a watch without changes saves the current revision in its `--cursor` file. An old
+/// saved revision would eventually be compacted, and the watch could not resume from it.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An open, locked cursor file, with the position that it currently stores.
@@ -38,8 +39,8 @@ struct StoredWatchCursor {
     cluster: String,
     /// All changes up to and including this revision have been handled.
     revision: u64,
-    /// The last key that was handled in revision `revision + 1`, if the watch stopped in the middle
-    /// of that revision's changes.
+    /// One revision can change many keys. If the watch stopped partway through the changes of
+    /// `revision + 1`, this is the last key that it handled there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last: Option<Key>,
 }
@@ -97,8 +98,8 @@ impl WatchCursorFile {
         self.stored.last.as_ref()
     }
 
-    /// Records that all changes up to `revision` are handled, and those of the next revision up to
-    /// the key `last`.
+    /// Saves the watch's position in the cursor file: all changes up to `revision` are handled. If
+    /// `last` is given, so are the changes of `revision + 1` up to that key.
     pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), CliError> {
         let has_advanced = revision > self.stored.revision
             || revision == self.stored.revision && last.is_some() && last != self.stored.last;
@@ -114,7 +115,8 @@ impl WatchCursorFile {
         Ok(())
     }
 
-    /// Like `advance`, but at most once per [`IDLE_SAVE_INTERVAL`].
+    /// Saves `revision` in the cursor file, unless the file was written within the last
+    /// [`IDLE_SAVE_INTERVAL`].
     pub(super) fn advance_if_due(&mut self, revision: u64) -> Result<(), CliError> {
         if self.written_at.elapsed() >= IDLE_SAVE_INTERVAL {
             self.advance(revision, None)

@@ -28,10 +28,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone)]
 pub(super) struct WatchChangeBatch {
     pub(super) events: Vec<WatchEvent>,
-    /// This batch and the earlier ones contain all changes up to and including this revision.
+    /// Once this batch is delivered, the watch has delivered all changes up to and including this
+    /// revision.
     revision: u64,
-    /// If the batch ends in the middle of the changes of `revision + 1`: the last key that it has
-    /// from that revision.
+    /// One revision can change many keys. If this batch has only some of the changes of
+    /// `revision + 1`, this is the key of the last one that it has.
     last: Option<Key>,
 }
 
@@ -45,8 +46,8 @@ impl WatchChangeBatch {
         self.revision = revision;
     }
 
-    /// Keeps only the first `count` changes, and moves `revision` and `last` back, so that a watch
-    /// that resumes from this batch delivers the dropped changes.
+    /// Keeps only the first `count` changes. Also moves the batch's resume position (`revision` and
+    /// `last`) back, so that a resumed watch delivers the dropped changes.
     fn truncate(&mut self, count: usize) {
         let left = self.events.iter().skip(count).map(|event| event.revision.saturating_sub(1));
         self.revision = left.chain([self.revision]).min().expect("there is the last");
@@ -72,9 +73,9 @@ pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
     runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
-    /// Whether to deliver each batch completely, even beyond `--count`. With `--cursor`, this is
-    /// set while `--initial` delivers the existing keys, because the cursor file can't record a
-    /// position among them.
+    /// Whether to deliver all changes, even beyond `--count`. It is set while `--initial` delivers
+    /// the existing keys with `--cursor`, because the cursor file can't record that only some of
+    /// those keys were delivered.
     pub(super) is_indivisible: bool,
 }
 
@@ -118,8 +119,9 @@ impl<'a> WatchChangeConsumer<'a> {
                 if !is_all {
                     delivered.truncate(handled);
                 }
-                // Save progress within a batch, except among the existing keys of `--initial`: the
-                // cursor file can't record that only some of those were handled.
+                // Decide whether to update the `--cursor` file. A partly handled batch is saved
+                // too, unless it holds the existing keys of `--initial`: the file can't record a
+                // position among those.
                 let is_noted = is_all || handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
@@ -172,8 +174,9 @@ impl WatchCommandRunner<'_> {
             let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
                 continue;
             };
-            // Find the revision of the first unhandled change. `--deliver latest` skips superseded
-            // changes, so there only the changes of earlier revisions count as handled.
+            // The watch is stopping, so find the revision of the first unhandled change. With
+            // `--deliver latest`, superseded changes were skipped, so the position in `events`
+            // doesn't tell how many were handled. Only those before this revision count.
             let next = if is_handled {
                 events.peek().map(|(_, next)| next.revision)
             } else {
@@ -183,8 +186,8 @@ impl WatchCommandRunner<'_> {
                 (_, None) => all,
                 (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
-                    // Binary search would be wrong: each replication mode counts its own revisions,
-                    // so `revisions` may be unsorted.
+                    // Count the changes before revision `next`, by a linear search. `revisions` may
+                    // be unsorted, because each replication mode has its own revision counter.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
                 }
             };

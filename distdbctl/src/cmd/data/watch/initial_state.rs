@@ -17,8 +17,8 @@ use crate::term::error::CliError;
 pub(super) struct InitialWatchKeysPager {
     /// The request for the next page, if there is one.
     next: Option<Request>,
-    /// The revision as of which every page of keys is read. It is `None` before the first page, and
-    /// 0 if none of the watched keys is in raft mode.
+    /// The Raft revision at which all pages of keys are read, taken from the first reply. It is
+    /// `None` before that reply, and 0 if none of the watched keys is in raft mode.
     revision: Option<u64>,
 }
 
@@ -58,8 +58,9 @@ impl InitialWatchKeysPager {
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
         if is_first && header.mode != Some(Mode::Raft) {
-            // The reply may include keys that are not in raft mode, so discard it. Repeat a list
-            // with an explicit revision, because the node then returns only the keys in raft mode.
+            // Only keys in raft mode are wanted here, but this reply may include others, so discard
+            // it. If the request was a `list`, send it again with an explicit revision: the node
+            // then returns only the keys in raft mode.
             if let Request::List(range) = &mut request
                 && revision > 0
             {

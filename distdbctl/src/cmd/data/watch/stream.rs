@@ -20,10 +20,10 @@ use crate::term::output::CliOutputStreams;
 /// What a watch yields: changes, or a progress notification.
 #[derive(Debug)]
 pub(super) enum WatchStreamItem {
-    /// The changes of one revision; a very large revision is split over several items. Once these
-    /// events are delivered, the watch has delivered every change up to `revision`.
+    /// The changes of one revision; a very large revision is split over several items. `revision`
+    /// is the resume point: with these events, all changes up to it have been yielded.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
-    /// Everything up to this revision was delivered.
+    /// A progress notification: the watch has yielded all changes up to this revision.
     Progress(u64),
 }
 
@@ -49,7 +49,8 @@ impl ResumingWatch {
         Ok((Self { client, watches, outage: OutageReporter::default(), spec }, begun))
     }
 
-    /// Returns the last revision of raft mode whose changes have all been delivered.
+    /// Returns the revision up to which all changes have been delivered. This covers only keys in
+    /// raft mode; other replication modes count their revisions separately.
     pub(super) fn delivered_revision(&self) -> u64 {
         self.resume().saturating_sub(1)
     }
@@ -58,8 +59,8 @@ impl ResumingWatch {
         self.watches.resume(0).expect("it has begun")
     }
 
-    /// Resumes in the middle of a revision: skips the changes of the watch's first revision up to
-    /// the key `last`, because an earlier run of `watch` has handled them.
+    /// Skips the changes that an earlier run of `watch` has handled, if that run stopped partway
+    /// through a revision. These are the changes of the starting revision, up to the key `last`.
     pub(super) fn pass_over(&mut self, last: Option<Key>) {
         if let Some(last) = last {
             self.watches.pass_over(0, last);
@@ -112,7 +113,8 @@ impl ResumingWatch {
         }
     }
 
-    /// Reports that the watch has resumed, at another node or at the same one after a restart.
+    /// Tells the user that the watch has resumed, if an outage was reported or past changes can't
+    /// be replayed.
     fn on_resumed(&mut self, begun: &WatchBegun, output: &CliOutputStreams) {
         if self.outage.end() || !begun.state.is_empty() {
             let from = format!("from revision {}", self.resume());
@@ -144,9 +146,9 @@ impl ResumingWatch {
     }
 }
 
-/// Returns the end of a message which says that the watch delivers each key's current value, not
-/// its past changes. `state` lists the replication modes for which that happens, as they keep no
-/// history. Returns `None` if the list is empty.
+/// Returns the text that follows "starting" or "resuming" in a note to the user. It says that the
+/// watch sends current values instead of past changes, because the replication modes in `state`
+/// keep no history. Returns `None` if `state` is empty.
 pub(super) fn current_values_note(state: &[Mode]) -> Option<String> {
     let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
     let what = "with the current value of each key: no history is kept in";

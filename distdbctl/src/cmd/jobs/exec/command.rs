@@ -113,8 +113,8 @@ impl<'a> RestartableCommand<'a> {
     }
 }
 
-/// Returns the variables, or the reason why a running command should not be restarted with them:
-/// they are invalid, or there are none.
+/// Checks that new environment `variables` are fit for restarting the user's command. Fails with a
+/// message for the user if they are invalid, or if there are none.
 pub(super) fn usable(
     variables: Result<BTreeMap<String, OsString>, CliError>,
 ) -> Result<BTreeMap<String, OsString>, String> {

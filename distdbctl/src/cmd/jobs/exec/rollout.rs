@@ -107,8 +107,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long an exiting `exec --rollout` waits for the deletion of the key in which it reports its
-/// health. If the wait is too short, that key expires with its lease.
+/// How long an exiting `exec --rollout` waits for its health report to be deleted from the cluster.
+/// If the deletion doesn't finish, the report expires with its lease.
 const UNLIST_MAX: Duration = Duration::from_millis(500);
 
 /// The interval at which `exec` polls, at exit, whether its background threads have ended.
@@ -182,8 +182,8 @@ pub(super) fn run(
     driver.drive(RolloutMachine::new(Time::default(), settings, own, view, crashes))
 }
 
-/// Runs a [`RolloutMachine`]: feeds it events from the command and the threads, and carries out its
-/// actions.
+/// The I/O side of `exec --rollout`. It feeds events from the user's command and from background
+/// threads to the [`RolloutMachine`], and carries out the actions that this state machine returns.
 struct RolloutDriver<'a> {
     args: &'a ExecArgs,
     output: &'a CliOutputStreams,
@@ -206,7 +206,8 @@ struct RolloutDriver<'a> {
     crash_key: Key,
     crash_writer: Option<JoinHandle<()>>,
     lock: Option<LockThread>,
-    /// The threads that are still releasing the lock; `exec` waits for them before it exits.
+    /// The background threads that are still releasing the rollout's lock in the cluster. `exec`
+    /// waits for them before it exits.
     awaited: Vec<JoinHandle<()>>,
 }
 

@@ -19,7 +19,8 @@ use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// The wait after a change before the keys are read, so that a burst causes only one restart.
+/// How long `exec` waits after a key changes before it rereads the keys, so that a burst of changes
+/// causes only one restart of the user's command.
 pub(super) const SETTLE: Duration = Duration::from_millis(300);
 
 /// The pause before retrying after the keys could not be read.

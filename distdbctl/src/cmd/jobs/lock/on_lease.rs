@@ -28,8 +28,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The longest wait for the cluster to withdraw a claim, which is enough for a failover. However
-/// long `--timeout` is, giving up must not look like a hang.
+/// When `lock --lease` gives up waiting, the cluster gets at most this long to cancel the lock
+/// request. That covers a failover, and keeps a long `--timeout` from looking like a hang.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn acquire(
@@ -43,7 +43,8 @@ pub(super) fn acquire(
     let wait = flags.wait.filter(|_| !no_wait);
     let give_up_at = wait.map(|wait| BootClockInstant::now() + wait);
     let held_lease = HeldLease::adopt(CliNodeClient::lasting(globals)?, lease, give_up_at)?;
-    // Catch signals from here on, so that the claim is withdrawn before the process exits.
+    // Catch signals from here on, so that an interrupted process leaves the lock's queue of waiters
+    // before it exits.
     let signals = UnixSignalReader::catch()?;
     let mut waiter = LockWaiter { spec, no_wait, give_up_at, held_lease, signals };
     let acquired = waiter.acquire(output);
@@ -83,8 +84,8 @@ struct LockWaiter<'a> {
 }
 
 impl LockWaiter<'_> {
-    /// Acquires the lock, and returns its fencing token. An error says `applied: unknown` if the
-    /// lease may still hold the lock or wait for it.
+    /// Acquires the lock for the user's lease, and returns its fencing token. An error is marked
+    /// `applied: unknown` if the lease may nevertheless hold the lock, or be queued for it.
     fn acquire(&mut self, output: &CliOutputStreams) -> Result<u64, CliError> {
         loop {
             match self.claim(output)? {
@@ -103,10 +104,11 @@ impl LockWaiter<'_> {
         }
     }
 
-    /// Joins the lock's queue of waiters, and waits until the cluster has decided the claim.
+    /// Sends the `lock` request, and waits until the cluster grants, refuses or cancels it.
     fn claim(&mut self, output: &CliOutputStreams) -> Result<ClaimDecision, CliError> {
         let alarm = BootClockTimer::new()?;
-        // The claim gets its own connection, so that it doesn't block the lease's keep-alives.
+        // The `lock` request blocks, so give it its own connection, apart from the lease's
+        // keep-alives.
         let mut client = self.held_lease.another_client();
         let mut reconnects = self.held_lease.reconnects();
         let mut claim = self.new_claim(&client);
@@ -114,9 +116,9 @@ impl LockWaiter<'_> {
         let mut was_overdue = false;
         loop {
             if self.held_lease.turn().is_err() {
-                // A failed keep-alive does not prove that the lease has ended: it may only have
-                // been denied, leaving the lease queued for the lock. Renew again to learn the
-                // cause.
+                // A keep-alive has failed. The lease may have ended, or permission may just have
+                // been denied, in which case the lease is still queued for the lock. Renew once
+                // more to learn which.
                 self.renew().map_err(leaving_claim)?;
             }
             if reconnects != self.held_lease.reconnects() {
@@ -154,8 +156,8 @@ impl LockWaiter<'_> {
         let now = Clock::Boot.now();
         let request = self.spec.claim(self.held_lease.id, self.no_wait);
         let client_id = u128::from(raw::random()) << 64 | u128::from(raw::random());
-        // With `no_wait`, the node usually answers at once. But it blocks if an earlier run has
-        // left this lease queued for the lock, so a deadline is still needed.
+        // Even a non-blocking request (`no_wait`) needs a deadline. The node doesn't answer it at
+        // once if an earlier run of `lock` has left the same lease queued for this lock.
         let decide_by = self.no_wait.then(|| now + client.timeout());
         WithdrawableClaim::new(now, request, client_id, decide_by, client.policy())
     }

@@ -27,14 +27,13 @@ use serde::Deserialize;
 const LOCK_ID: Id = Id::Unsigned(1);
 const CANCEL_ID: Id = Id::Unsigned(2);
 
-/// How long to wait after sending a `lock` request before sending `cancel` for it, and between two
-/// `cancel`s. The node needs this time to forward the request to the leader. If `cancel` comes
-/// earlier, the node just drops the request, and its reply doesn't tell whether an earlier attempt
-/// got the lock.
+/// The delay between a `lock` request and a `cancel` for it, and between repeated `cancel`s. It
+/// lets the node forward the `lock` request to the leader first. Otherwise the node would drop the
+/// request locally, and we would not learn whether an earlier attempt got the lock.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// While a claim is being withdrawn, the client switches to another node, if it has one, after this
-/// long without an answer.
+/// While cancelling a `lock` request, the client switches to another node, if it has one, after
+/// this long without an answer.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// How the cluster has decided a claim.
@@ -82,9 +81,9 @@ struct ReplyId {
 }
 
 impl WithdrawableClaim {
-    /// Creates the state machine for the `lock` request `request`. `client` becomes part of the
-    /// request id, and must be random. If `decide_by` is given, the request is withdrawn unless it
-    /// is granted at once, and the cluster must answer by that time.
+    /// Creates the state machine that sends the `lock` request `request`. `client` becomes part of
+    /// the request id, and must be random. Pass `decide_by` for a try-lock: the request is
+    /// cancelled unless it is granted at once, and `decide_by` is the deadline for the outcome.
     pub(super) fn new(
         now: Time,
         request: Request,
@@ -116,8 +115,8 @@ impl WithdrawableClaim {
         }
     }
 
-    /// Schedules a new attempt, after the caller has closed the connection because its node did not
-    /// answer keep-alives.
+    /// Schedules the `lock` request to be sent again at once. Call it after closing the connection
+    /// to a node that stopped answering the lease's keep-alives.
     pub(super) fn on_moved(&mut self, now: Time) {
         self.may_be_queued = self.may_exist();
         self.attempt = ClaimAttempt::Due { at: now };
@@ -226,8 +225,8 @@ impl Machine for WithdrawableClaim {
         let next_step_at = match self.attempt {
             ClaimAttempt::Due { at } => Some(at),
             ClaimAttempt::Waiting => None,
-            // The deadline for switching nodes (`leave_at`) needs no timer of its own, because the
-            // state machine wakes often enough to repeat its `cancel`.
+            // Wake only to repeat the `cancel` request. That happens often enough to also notice
+            // when it is time to switch to another node (`leave_at`).
             ClaimAttempt::Cancelling { cancel_at, .. } => Some(cancel_at),
         };
         next_step_at.into_iter().chain(self.decide_by).min()

@@ -18,10 +18,11 @@ pub(super) struct LastRunPeriods {
 }
 
 impl LastRunPeriods {
-    /// Decides whether `once` must run the job `now`. Returns the start of the period, of length
-    /// `per`, that the run belongs to, or `None` if the job has already succeeded in that period.
+    /// Decides whether `once` must run the job. Returns `None` if it has already succeeded in the
+    /// current period of length `per`. Otherwise returns the period's start, to record with the
+    /// run.
     ///
-    /// `called` is when this `once` process started, before it waited for the lock.
+    /// `called` is when this `once` process started, and `now` is when it got the lock.
     pub(super) fn due(
         &self,
         per: Duration,
@@ -29,23 +30,23 @@ impl LastRunPeriods {
         now: SystemTime,
     ) -> Option<SystemTime> {
         // A successful run suppresses further runs for only 90% of the period, because the timer
-        // for the next period may fire a little early.
+        // (such as cron) that calls `once` for the next period may fire a little early.
         //
-        // Ignore a stored start that lies far in the future. It comes from a wrong clock, and would
-        // block the job until then.
+        // Ignore a stored period start that lies far in the future. It comes from a wrong clock,
+        // and would block the job until then.
         let covered_span = per.mul_f64(0.9);
         let covers =
             |start: &SystemTime| called < *start + covered_span && *start < now + covered_span;
         if self.done.as_ref().is_some_and(covers) {
             return None;
         }
-        // A retry belongs to the period of the failed run only in that period's first 70%. A later
-        // retry starts a new period. Otherwise it would succeed just before the period ends, and
-        // the next machine would repeat the job at once.
+        // A retry of a failed run stays in that run's period only during the period's first 70%.
+        // Later, it starts a new period. Otherwise a retry could succeed just before the old period
+        // ends, and another machine would run the job again right afterwards.
         let is_retry = |start: &SystemTime| covers(start) && called < *start + per.mul_f64(0.7);
         let start = self.tried.filter(is_retry).unwrap_or(called);
-        // Skip the periods that passed while waiting for the lock, instead of running once for
-        // each.
+        // The wait for the lock may have lasted several periods. Return the start of the period
+        // that contains `now`, so that the job runs once rather than once for each missed period.
         let waited = now.duration_since(start).unwrap_or_default();
         let into_period = u64::try_from(waited.as_nanos() % per.as_nanos());
         let into_period = Duration::from_nanos(into_period.expect("a period is at most a year"));

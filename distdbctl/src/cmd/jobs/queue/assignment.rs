@@ -19,8 +19,8 @@ use crate::term::error::CliError;
 /// item. Each list has the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct QueueItemsAndWaiters {
-    /// The keys of the oldest items that no worker has taken. Only enough are read to give one to
-    /// each waiting worker (`tickets` and `idle_workers`), plus one more.
+    /// The keys of the oldest items that no worker has taken. Not all are read: only as many as
+    /// there are waiting workers, plus one.
     pub(super) free: Vec<Key>,
     pub(super) tickets: Vec<Key>,
     /// The keys of the idle workers.
@@ -31,8 +31,8 @@ pub(super) struct QueueItemsAndWaiters {
 
 impl QueueItemsAndWaiters {
     pub(super) fn read(client: &mut CliNodeClient, queue: &QueueKeys) -> Result<Self, CliError> {
-        // Read the workers that are about to claim an item (`ready/`) and the idle ones (`sleep/`)
-        // in one request. The two folders are adjacent, and `taken/` sorts right after them.
+        // List the waiting workers in one request: `ready/` has those about to claim an item, and
+        // `sleep/` the idle ones. The key range from `ready/` up to `taken/` covers just these two.
         let start = Some(queue.range("ready/").prefix);
         let end = Some(queue.range("taken/").prefix);
         let range = Range { start, end, keys_only: true, ..queue.range("") };
@@ -52,9 +52,9 @@ impl QueueItemsAndWaiters {
         Ok(Self { free, tickets: part("ready/"), idle_workers: part("sleep/"), revision })
     }
 
-    /// Returns the queue item that has been tried least often, preferring the oldest. The
-    /// candidates are this worker's `assigned` item, and the free items that are assigned to no
-    /// worker.
+    /// Returns the queue item with the fewest tries, preferring the oldest. It chooses among
+    /// `assigned`, the item that this worker would normally take, and the free items that no other
+    /// worker is about to take.
     pub(super) fn least_tried(
         &self,
         client: &mut CliNodeClient,
@@ -62,8 +62,8 @@ impl QueueItemsAndWaiters {
         assigned: &Key,
     ) -> Result<Key, CliError> {
         let tries = queue.values(client, "tries/")?;
-        // At most `tries.len()` items were tried before, and `tickets.len()` are assigned to
-        // workers. One more item therefore includes an untried, unassigned one, if there is any.
+        // Read enough free items to include an untried one that no worker is about to take, if any
+        // exists. At most `tries.len()` items have been tried, and `tickets.len()` are spoken for.
         let wanted = tries.len() + self.tickets.len() + 1;
         let free = free_items::oldest(client, queue, self.revision, wanted)?;
         let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|count| count.parse().ok());
@@ -72,8 +72,8 @@ impl QueueItemsAndWaiters {
         Ok(least.unwrap_or(assigned).clone())
     }
 
-    /// Returns the free items that no worker is about to claim. The oldest free items are assigned
-    /// to the workers in `tickets`, one each.
+    /// Returns the free items that no worker is about to claim. Each worker that is about to claim
+    /// has an entry in `tickets`, and gets one of the oldest free items, so those are skipped.
     pub(super) fn unassigned_items(&self) -> &[Key] {
         self.free.get(self.tickets.len()..).unwrap_or_default()
     }

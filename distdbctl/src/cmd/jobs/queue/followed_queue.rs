@@ -11,8 +11,8 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
-/// An idle worker stops following a queue's watch events if they exceed this many bytes in one
-/// [`PERIOD`], which is about 20 small items. At that rate, it is cheaper to poll the queue.
+/// An idle worker switches from watching a queue to polling it, which is then cheaper, once the
+/// watch events exceed this many bytes per [`PERIOD`]. That equals about 20 small queue items.
 const QUIET_BYTES_MAX: usize = 32 * 1024;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -20,8 +20,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct FollowedQueue {
     queue: QueueKeys,
     view: QueueItemsAndWaiters,
-    /// The revision at which `view` was read from the cluster. Watch events up to this revision are
-    /// skipped, because `view` already reflects them.
+    /// The revision at which the queue snapshot `view` was read. Watch events up to this revision
+    /// are skipped, because the snapshot already reflects them.
     read_revision: u64,
     period_began: Instant,
     period_bytes: usize,
@@ -29,9 +29,10 @@ pub(super) struct FollowedQueue {
 
 impl FollowedQueue {
     /// Creates a local copy of a queue from the snapshot `view`, to be updated by watch events.
-    /// Returns `None` if `view` has no revision, as outside raft mode.
+    /// Returns `None` if `view` has no revision, because the queue's keys are not in raft mode.
     ///
-    /// `view` must contain all free items, which is the case if the worker found nothing to take.
+    /// `view` must list all items that no worker has taken. It does if this worker found none to
+    /// take.
     pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Instant) -> Option<Self> {
         let read_revision = view.revision?;
         Some(Self { queue, view, read_revision, period_began: now, period_bytes: 0 })
@@ -61,8 +62,9 @@ impl FollowedQueue {
         }
         let mut events: Vec<_> =
             events.iter().filter(|event| event.revision > self.read_revision).collect();
-        // Finishing an item deletes `items/ID` and `taken/ID` in one revision. Deleting `taken/ID`
-        // marks the item as free in this copy, so apply the deletion of `items/ID` last.
+        // Within a revision, apply deletions of `items/ID` last. A worker that finishes an item
+        // deletes `items/ID` and `taken/ID` together. Deleting `taken/ID` marks the item as free,
+        // so in the other order the finished item would reappear in this copy of the queue.
         events.sort_by_key(|event| {
             (event.revision, event.kind != EventKind::Put && self.is_item(&event.key))
         });

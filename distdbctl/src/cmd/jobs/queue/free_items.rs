@@ -19,9 +19,9 @@ use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The search for a queue's free items bisects ranges of item ids. It lists a range instead once
-/// the range has at most this many taken items for each free item to be found. Listing that many
-/// costs as much as a few more bisection steps.
+/// The threshold at which the search for a queue's free items stops bisecting a range of item ids,
+/// and lists the range instead. The unit is taken items in the range per free item still wanted.
+/// Listing that many costs about as much as a few more bisection steps.
 const LISTED_MAX: u64 = 48;
 
 /// Returns the keys of up to `wanted` free items, oldest first. They are read at `revision`, unless
@@ -34,8 +34,8 @@ pub(super) fn oldest(
 ) -> Result<Vec<Key>, CliError> {
     let mut search = FreeItemSearch { client, queue, revision, wanted, found: Vec::new() };
     match search.run() {
-        // The revision was compacted, so search again without a fixed revision. The lists may then
-        // be inconsistent, which at worst makes one attempt to claim an item fail.
+        // The revision was compacted, so search again in the current data. The search's requests
+        // may then see different revisions. At worst, one attempt to claim an item then fails.
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
             search.revision = None;
             search.found.clear();
@@ -86,8 +86,9 @@ impl FreeItemSearch<'_> {
         self.list_except(&IdRange { start: end, end: None }, &[])
     }
 
-    /// Returns the id that follows the last taken item of the queue; all items from there on are
-    /// free. Returns `None` if no item is taken, or if bisecting by key counts is not possible.
+    /// Returns the id after the highest one that a worker has taken; all items from there on are
+    /// free. Returns `None` if no item is taken, or if the caller can't bisect and must list all
+    /// items.
     fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
         // Bisecting compares key counts from several requests, so they must all read one revision.
         if self.revision.is_none() {
@@ -132,9 +133,10 @@ impl FreeItemSearch<'_> {
     }
 
     fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
-        // As many `taken/` keys as items normally means that no item is free. But if somebody has
-        // deleted `items/ID` of a delayed item by hand, its `taken/ID` hides a free item in the
-        // count. Its `tries/ID` is left over too, so more `tries/` keys than items reveal that.
+        // Each taken item has a `taken/ID` key, so equal counts normally mean that all items are
+        // taken. But if a user deleted an item during its retry delay, its leftover `taken/ID`
+        // inflates the count. Detect that by its leftover `tries/ID`: there are then more `tries/`
+        // keys than items.
         Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
     }
 

@@ -23,25 +23,27 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long an exiting worker tries to delete its key in the line of idle workers. A leftover key
-/// only delays one item by a second or two, so a longer wait isn't worth it.
+/// How long an exiting queue worker tries to delete the key that lists it as waiting for an item. A
+/// leftover key only delays one item by a second or two, so a longer wait isn't worth it.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
-/// The most workers, presumed dead, that one transaction removes from the line of idle workers. Two
-/// operations are reserved: this worker leaves the line, and registers to claim an item.
+/// The most keys of presumably dead idle workers that one transaction deletes. The transaction
+/// needs two more operations: to delete this worker's own idle key, and to register it for an item.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
 pub(super) struct IdleQueueWorker {
     key: Key,
     /// The worker's position in the line of idle workers; `Some` while its key there may exist.
     position: Option<IdleWorkerPosition>,
-    /// The watch of the whole queue. It is also used to wait until an outage is over.
+    /// Watches all keys of the work queue. During an outage, the worker also uses this watcher to
+    /// pause between retries.
     queue: KeyChangeWatcher,
     /// A local copy of the queue, which watch events keep up to date; `None` if events may have
     /// been missed.
     followed: Option<FollowedQueue>,
-    /// `Some` while this worker watches the idle worker ahead of it in line, instead of the queue.
-    /// It holds that worker's key, the watch on that key, and the deadline of the wait.
+    /// Idle workers wait for items in a FIFO line. This is `Some` while this worker watches only
+    /// the worker just ahead of it: that worker's key, the watch on that key, and when to stop
+    /// waiting.
     ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
 
@@ -58,9 +60,9 @@ impl IdleQueueWorker {
         self.queue.client.another()
     }
 
-    /// Decides whether this idle worker should try to take an item, or what it should wait for. If
-    /// it has not joined the line of idle workers, it takes any item that no other worker is
-    /// claiming.
+    /// Decides whether this idle worker should try to take a queue item now, or what to wait for.
+    /// Idle workers are served in FIFO order. One that has not yet joined that line takes any item
+    /// that no other worker is claiming.
     pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters) -> IdleWorkerAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
@@ -83,8 +85,8 @@ impl IdleQueueWorker {
         let outcome =
             client.call::<Written>(&Request::put(self.key.clone(), locking::host_and_pid()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
-        // Set the position even if the storage quota refused the write. Without a key in the line,
-        // the worker then behaves as the last in line.
+        // Count as waiting even if the storage quota refused the write. The worker then has no key
+        // in the FIFO line of idle workers, and behaves as if it were last in that line.
         self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
@@ -189,7 +191,7 @@ impl IdleQueueWorker {
     }
 
     /// Ignores `error` if it is transient, and returns it otherwise. After a transient error, the
-    /// next call of `wait` only pauses, so that the worker then retries reading the queue.
+    /// worker's next wait for an item is just a pause, after which it retries reading the queue.
     pub(super) fn tolerate(
         &mut self,
         error: CliError,
@@ -210,7 +212,8 @@ impl IdleQueueWorker {
     fn stop_watching_queue(&mut self) {
         self.followed = None;
         self.queue.rest(Duration::ZERO);
-        // Replace the client to close its connection: the node sends events while that is open.
+        // Close the watch's connection by replacing its client. Otherwise the node keeps sending
+        // events.
         self.queue.client = self.another_client();
     }
 }

@@ -43,9 +43,9 @@ pub(super) struct ClaimedJob<'a> {
 }
 
 impl<'a> ClaimedJob<'a> {
-    /// Takes the queue item `item` for this worker. The same transaction deletes the worker's
-    /// ticket, the key that holds its place among the workers about to take an item. Returns
-    /// `None`, and keeps the ticket, if another worker took the item first.
+    /// Takes the queue item `item` for this worker, in a transaction. That also deletes the
+    /// worker's key in `ready/`, which listed it as about to take an item. Returns `None`, and
+    /// keeps that key, if another worker took the item first.
     pub(super) fn claim(
         client: &mut CliNodeClient,
         take: &'a QueueTakeArgs,
@@ -168,7 +168,7 @@ impl<'a> ClaimedJob<'a> {
         match self
             .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
-            // Nothing is left to do: either the delay was so short that its lease has already
+            // This error is harmless. Either the retry delay is already over, so its lease has
             // expired, or another worker has taken the item.
             Err(error) if error.is_lease_over() => Ok(()),
             outcome => outcome,

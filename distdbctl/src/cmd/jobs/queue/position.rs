@@ -43,16 +43,16 @@ pub(super) enum IdleWorkerAction {
 pub(super) struct IdleWorkerPosition {
     key: Key,
     overtake_delay: Duration,
-    /// The first idle worker in line and the oldest item that nobody is claiming, with the time
-    /// when this pair was first seen. If it stays the same for too long, that worker is presumed
-    /// dead.
+    /// Used to detect that the first worker in the line of idle workers is dead. Holds
+    /// `((that worker's key, the oldest unclaimed item), unchanged since)`. If the pair stays
+    /// unchanged for too long, the worker is presumed dead.
     front: Option<((Key, Option<Key>), Instant)>,
 }
 
 impl IdleWorkerPosition {
-    /// Creates the position of the worker with `key` in the line of idle workers. `commit` is how
-    /// long one write takes. It lengthens the wait before the first worker in line is presumed
-    /// dead, because that worker needs two writes to register for an item.
+    /// Creates the state for the worker `key` in the FIFO line of idle workers. `commit` is the
+    /// measured latency of one write. Slow writes extend the time before the first worker in line
+    /// is presumed dead, because it needs two writes to register for an item.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
@@ -73,7 +73,8 @@ impl IdleWorkerPosition {
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.unassigned_items().is_empty() {
-            // No item has arrived for a while, so watching the queue is cheaper than polling it.
+            // The wait is over, but there is no item to take. Watch the queue rather than keep
+            // polling it.
             IdleWorkerAction::WatchQueue
         } else {
             IdleWorkerAction::Take { overtaken: ahead.to_vec() }

@@ -76,7 +76,8 @@ struct QueueWorker<'a> {
     signals: &'static UnixSignalReader,
     output: &'a CliOutputStreams,
     idle: IdleQueueWorker,
-    /// The lease that holds the worker's ticket or claimed item; `None` while it has neither.
+    /// The lease for the worker's temporary key: the one that lists it as about to take a queue
+    /// item, or the one that marks its item as taken. `None` while it has neither.
     held_lease: Option<HeldLease>,
     /// Whether the worker has paused after repeated failures of its command. It then takes the
     /// least tried item next, rather than the oldest, in case the failures came from bad items.
@@ -95,7 +96,7 @@ impl<'a> QueueWorker<'a> {
         let take = self.take;
         let output = self.output;
         let mut when_empty = None;
-        // The number of consecutive failures, and the id of the item that failed first.
+        // The current run of failed jobs: how many there were, and the id of the first failed item.
         let mut streak: Option<(u32, String)> = None;
         loop {
             let claimed = self.claim();
@@ -266,8 +267,8 @@ impl<'a> QueueWorker<'a> {
         }
     }
 
-    /// Revokes the worker's lease. That gives up the item that the worker has taken, or its place
-    /// among the workers that are about to take one.
+    /// Revokes the worker's lease, which deletes its temporary keys. That frees the queue item that
+    /// it has taken, or cancels its registration for the next item.
     fn release(&mut self) {
         if let Some(held_lease) = self.held_lease.take() {
             locking::release_lease(held_lease, None, self.output);

@@ -29,8 +29,8 @@ pub(super) struct ServiceDrain {
 #[derive(Clone, Copy)]
 enum ServiceDrainStage {
     Serving,
-    /// A stop signal has arrived, and is held back until the service is unregistered. The fields,
-    /// here and in `Draining`, are that signal and the deadline of the stage.
+    /// A stop signal has arrived, and is held back until the service is unregistered. The fields
+    /// are that signal, and the deadline for unregistering.
     Leaving(ReceivedSignal, Instant),
     Draining(ReceivedSignal, Instant),
     Stopping,
@@ -68,8 +68,8 @@ impl ServiceDrain {
         }
     }
 
-    /// Handles a service command that ended while `register` was still holding back a stop signal.
-    /// The signal is forwarded now, so that the command's descendants get the usual time to stop.
+    /// If the service's command ended while `register` was delaying a stop signal, forwards that
+    /// signal now. The command's remaining child processes then get the usual time to stop.
     fn on_command_ended(self, service: &mut GuardedCommand, output: &CliOutputStreams) {
         let mut held = match self.stage {
             ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _) => {

@@ -43,9 +43,9 @@ use crate::term::output::CliOutputStreams;
 /// the watch on that key.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a new `register` process waits before it takes over a service key that a running
-/// process owns. If the service was started twice by mistake, the second copy fails within this
-/// time because its port is in use, and the first stays registered.
+/// How long a new `register` process waits before it takes over a service's key from another
+/// running `register`. If the service was started twice by mistake, the second copy fails within
+/// this time, as its port is in use. The first copy then stays registered.
 const TRIAL_PERIOD: Duration = Duration::from_secs(2);
 
 const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
@@ -101,8 +101,9 @@ impl ServiceEntry {
         }
     }
 
-    /// Before the service starts, registers it if `is_healthy`, or else deletes a stale
-    /// registration. Fails only for an error that retries can't fix, such as a missing permission.
+    /// Does the first update of the service's key, before the service starts. Stores the key if
+    /// `is_healthy`; otherwise deletes one left by an earlier run. Fails only for an error that
+    /// retries can't fix, such as a missing permission.
     pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
         let outcome = if is_healthy { self.renew_and_store() } else { self.delete_stale_entry() };
         match outcome {
@@ -136,7 +137,8 @@ impl ServiceEntry {
         let mut is_leaving = false;
         let mut leaving = Some(leaving);
         'service: loop {
-            // Take all waiting events: after a slow request, only the latest check result counts.
+            // Drain all pending events before acting. Several health check results may have queued
+            // up during a slow request, and only the latest counts.
             for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
                 match event {
                     ServiceEvent::Healthy(has_passed) => is_healthy = has_passed,
@@ -157,8 +159,8 @@ impl ServiceEntry {
                 (Ok(()), false) | (Err(_), true) => {}
             }
             is_failing = outcome.is_err();
-            // If another process owns the service's key, don't retry quickly: the watch on the key
-            // reports when it becomes free.
+            // `TAKEN` means that another process owns the service's key. That needs no quick retry,
+            // because a watch wakes this loop when the key changes.
             let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
             pause = if needs_retry { RETRY_PAUSE } else { renewals.pause(Clock::Boot.now().0) };
             if !self.was_put && began < self.trial_ends_at {
@@ -174,7 +176,8 @@ impl ServiceEntry {
         self.client.request_timeout()
     }
 
-    /// Renews the lease, or grants a new one, and stores the key if it is missing.
+    /// Keeps the service registered: renews its lease or grants a new one, and stores the service's
+    /// key if it is missing.
     fn renew_and_store(&mut self) -> Result<(), CliError> {
         if self.cluster.is_none() {
             self.cluster = self.client.call::<Hello>(&Request::Hello)?.cluster;
@@ -243,8 +246,8 @@ impl ServiceEntry {
         let target = Target::Lease(self.lease);
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
-        // Ignore a failure: once this process has deleted the key, its previous owner notices that
-        // and stores it again.
+        // Ignore a failure to hand the key back. This process deletes the key next, and the
+        // previous owner then notices that and stores it again.
         let _ = self.client.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 

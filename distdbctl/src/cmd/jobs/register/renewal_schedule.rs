@@ -21,7 +21,8 @@ impl RenewalSchedule {
         Self { period_ms, phase_ms: hash % period_ms }
     }
 
-    /// The time until the next renewal; at most a period.
+    /// Returns the time until the service's lease should next be renewed; at most one renewal
+    /// period.
     pub(super) fn pause(&self, since_boot: Duration) -> Duration {
         let passed_ms = (millis(since_boot) + self.phase_ms) % self.period_ms;
         Duration::from_millis(self.period_ms - passed_ms)

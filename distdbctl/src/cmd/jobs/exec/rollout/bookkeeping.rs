@@ -10,8 +10,9 @@ use crate::support::rollout::view::{RecordSubject, RolloutView};
 pub(super) struct RolloutTurn {
     pub(super) token: u64,
     pub(super) state: PrefixState,
-    /// Whether the command's health check passed just before this restart. Only then does the
-    /// process write the rollout's keys `trying` and `failed`, which can stop the rollout.
+    /// Whether the command's health check passed just before this restart. Only then may a failure
+    /// mark the new settings as `failed` and stop the rollout. An unhealthy process doesn't
+    /// announce its restart in the rollout's key `trying` either.
     pub(super) was_healthy: bool,
     /// Whether the command was already in a crash loop before this restart. If so, another crash is
     /// not blamed on the new settings.
@@ -19,8 +20,8 @@ pub(super) struct RolloutTurn {
 }
 
 impl RolloutTurn {
-    /// Whether a later crash of the command is blamed on the settings that this restart introduced.
-    /// That requires that the command was working before the restart.
+    /// Whether a later crash of the command counts against the new settings. It does only if the
+    /// command was healthy, and not in a crash loop, before it was restarted with them.
     pub(super) fn is_counted(&self) -> bool {
         self.was_healthy && !self.was_looping
     }
@@ -39,15 +40,15 @@ pub(super) enum TurnResult {
     ExitedLater { why: String },
 }
 
-/// What one `exec --rollout` process knows about itself, as input for deciding how to update the
-/// rollout's keys `good`, `trying` and `failed`.
+/// The local state of one `exec --rollout` process. From it, the process decides which settings to
+/// mark in the cluster as `good` (known to work), `trying` (on trial) or `failed`.
 pub(super) struct ProcessFacts<'a> {
     pub(super) process: &'a str,
     /// The fencing token with which this process last acquired the rollout's lock.
     pub(super) token: Option<u64>,
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
-    /// Why the keys being rolled out can't be used as the command's environment variables. It is
-    /// `None` if they can, or if this process's command is not healthy.
+    /// The reason to mark the newest settings as `failed` without trying them: they give no usable
+    /// environment variables. Always `None` while this process's command is unhealthy.
     pub(super) objection: Option<String>,
     /// Whether this process's command has been healthy with the newest settings for long enough
     /// that the rollout may mark them as `good`.
@@ -58,9 +59,9 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     let mut records = view.records().clone();
     follow_current_state(view, &mut records);
     if let Some((turn, result)) = facts.unrecorded {
-        // Find the records that this process wrote for this restart. The lock token alone can't
-        // identify them, because a cluster that has replaced the old one issues the same tokens
-        // again.
+        // Match the `trying` and `failed` markers that this process wrote for this restart. Compare
+        // the process name as well as the lock's fencing token, because a rebuilt or restored
+        // cluster may issue the same token again.
         let is_of_turn = |record: &mut RolloutRecord| {
             record.turn == Some(turn.token) && record.process.as_deref() == Some(facts.process)
         };
@@ -90,15 +91,15 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     records
 }
 
-/// Builds the value for the rollout's key `trying` or `failed`. It identifies the settings `state`,
-/// the writing `process` and, in `turn`, that process's lock token.
+/// Builds the value that marks the settings `state` as on trial or as failed, for the rollout's key
+/// `trying` or `failed`. `process` names the writer, and `turn` is its lock's fencing token.
 pub(super) fn marker(state: &PrefixState, turn: Option<u64>, process: &str) -> RolloutRecord {
     RolloutRecord { turn, process: Some(process.to_owned()), ..state.to_record() }
 }
 
-/// Updates the rollout's `records` for the current settings. A `failed` record about older settings
-/// is deleted. A `good` or `failed` record about the current settings gets their latest revision,
-/// so that it stays valid when its old revision is compacted.
+/// Refreshes the rollout's `good` and `failed` markers, which refer to settings by revision. A
+/// `failed` marker for outdated settings is deleted. A marker for the current settings moves to
+/// their latest revision, so that it stays valid when its old revision is compacted.
 fn follow_current_state(view: &RolloutView, records: &mut RolloutRecords) {
     records.failed.take_if(|_| view.failed == Some(RecordSubject::Outdated));
     let good = records.good.as_mut().filter(|_| view.is_good(&view.current));
@@ -123,9 +124,10 @@ fn record_failure(
         TurnResult::ExitedLater { .. } if is_good => return,
         TurnResult::ExitedLater { why } => why,
         TurnResult::Failed { why, previous } => {
-            // The settings marked `good` have failed here. Mark the rollback target as `good` only
-            // if it was their direct predecessor. A machine that missed several rollouts must not
-            // take the others back to its old settings.
+            // If the settings that failed are the ones marked `good`, move that mark back to the
+            // settings that this process rolls back to. Do so only if those were the previous
+            // `good` ones. Otherwise a machine that missed several rollouts would revert all others
+            // to its old settings.
             let one_step_back = view.previous_good.as_ref().filter(|_| is_good);
             if let Some(state) = one_step_back.filter(|state| state.is_same_as(previous)) {
                 records.good = Some(state.to_record());

@@ -18,8 +18,8 @@ pub(super) struct CrashCounter {
     /// The crash count that the previous `exec` process on this host stored in the cluster.
     inherited: Option<CrashCount>,
     started_at: Time,
-    /// The crash count that this process has stored before any crash, already including its own
-    /// run. If `exec` is killed together with its command, it can't count that crash afterwards.
+    /// The crash count that this process has stored in advance, as if its run had already crashed.
+    /// This is needed because `exec` can't record a crash that kills it along with its command.
     in_advance: Option<CrashCount>,
 }
 
@@ -32,8 +32,8 @@ impl CrashCounter {
         self.inherited.as_ref().is_some_and(|count| count.is_loop_of(state))
     }
 
-    /// Whether the command is expected to crash again. That is so if it crashed repeatedly on this
-    /// host with the settings `state`, and this run is still younger than [`LOOP_PERIOD_MAX`].
+    /// Whether the command is considered to be in a crash loop: it crashed repeatedly on this host
+    /// with the settings `state`, and the current run has lasted less than [`LOOP_PERIOD_MAX`].
     pub(super) fn is_looping(&self, now: Time, state: &PrefixState) -> bool {
         self.has_looped_with(state) && now.since(self.started_at) < LOOP_PERIOD_MAX
     }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use common::time::Time;
 
-/// How long the check must keep passing before the command counts as healthy, unless
-/// `--min-healthy` is shorter. This gives load balancers time to discover the command.
+/// How long the `--check` command must keep passing before the service counts as healthy. This
+/// gives load balancers time to discover the service. A shorter `--min-healthy` overrides it.
 const STEADY: Duration = Duration::from_secs(3);
 
-/// The pause between health checks while a result is urgent: during this process's step of the
-/// rollout, or while its command is not yet known to be healthy or sick.
+/// The short pause between health checks, used while new settings are on trial in this process, or
+/// while its command is not yet known to be healthy or unhealthy.
 const AWAITED_PAUSE: Duration = Duration::from_millis(500);
 const SICK_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between health checks of a healthy command. It is long, because these checks only
@@ -28,7 +28,7 @@ pub(super) enum HealthVerdict {
     Sick(String),
     /// The health check has been passing for [`STEADY`], but not yet for `--min-healthy`.
     Healthy,
-    /// The check has passed for `--min-healthy`.
+    /// The health check has been passing for at least the duration given by `--min-healthy`.
     Proven,
 }
 
@@ -67,12 +67,12 @@ impl CommandHealth {
         matches!(self.verdict, Some(HealthVerdict::Healthy | HealthVerdict::Proven))
     }
 
-    /// Whether the command's health is known well enough to restart it with new settings. The
-    /// process acquired the rollout's lock for that restart at `granted_at`.
+    /// Whether the command's health is known well enough to restart it with new settings.
+    /// `granted_at` is when this process acquired the rollout's lock for that restart.
     ///
-    /// A healthy command must be checked again after `granted_at`, or an earlier failure might be
-    /// blamed on the new settings. A sick command needs no new check, because its failure can't
-    /// stop the rollout, and the check may hang until the timeout.
+    /// A healthy command must be checked again after `granted_at`. Otherwise, a failure that began
+    /// before the restart might be blamed on the new settings. An unhealthy command needs no new
+    /// check: its failures never stop the rollout, and its check may hang until the timeout.
     pub(super) fn is_known_for_turn(&self, granted_at: Time) -> bool {
         match self.verdict {
             Some(HealthVerdict::Sick(_)) => true,

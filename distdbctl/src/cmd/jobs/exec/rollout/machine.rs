@@ -28,10 +28,10 @@ use crate::term::exit::CliExitCode;
 /// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// How long `exec` may delay its exit to store a restart's result; enough for a leader election.
+/// How long an exiting `exec` tries to store its last restart's result; outlasts a Raft election.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// How long a process waits to retry new settings that failed here but did not stop the rollout.
+/// The delay before retrying new settings whose failure was blamed on an already broken command.
 const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ pub(super) struct RolloutSettings {
 struct UnrecordedResult {
     turn: RolloutTurn,
     result: TurnResult,
-    /// Whether the write that stores `result` in the cluster is in flight.
+    /// Whether a request is in flight that stores the restart's outcome (`result`) in the cluster.
     is_sent: bool,
 }
 
@@ -57,29 +57,29 @@ struct UnrecordedResult {
 #[derive(Debug)]
 pub(super) struct RolloutMachine {
     settings: RolloutSettings,
-    /// The command's settings. While new ones are on trial, these are the ones to roll back to.
+    /// The settings that this process has accepted. A failed trial of newer ones returns to these.
     own: PrefixState,
     was_own_good: bool,
-    /// The restart that introduced the settings `own`; `None` once they are marked as `good`.
+    /// The rollout step that introduced the accepted settings; `None` once those are marked `good`.
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// Until this time, an exit of the command counts as a failed startup. `None` means that the
-    /// startup is not over either, because the command was not yet judged healthy or sick.
+    /// When the command's startup phase ends; an earlier exit counts as a failed startup. It is
+    /// `None` during startup, until health checks first show the command as healthy or unhealthy.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
     token: Option<u64>,
     unrecorded: Option<UnrecordedResult>,
-    /// A restart with new settings that failed but did not stop the rollout, and when to retry it.
+    /// A failed trial of new settings, blamed on an already broken command, and when to retry it.
     postponed: Option<(RolloutTurn, Time)>,
     view: RolloutView,
-    /// Since when every read has shown the same newest settings, not marked as `failed`.
+    /// Since when reads have succeeded and shown the same newest settings, not marked `failed`.
     unhalted_since: Option<Time>,
     look_at: Option<Time>,
     requested_at: Option<Time>,
-    /// The last printed note and error, and the last health report; kept to avoid repeating them.
+    /// The last note printed, kept to avoid repeating it. The next two fields do likewise.
     last_note: Option<String>,
     last_error: Option<(CliErrorCode, bool)>,
     last_report: Option<ProcessReport>,
@@ -122,8 +122,8 @@ impl RolloutMachine {
         machine
     }
 
-    /// If newer settings are pending, counts this run as a crash in advance. If the systemd unit is
-    /// always killed before it can adopt them, a later start sees a crash loop and uses them.
+    /// If newer settings await rollout, counts this run as a crash in advance. If `exec` keeps
+    /// being killed before it adopts them, a later start sees a crash loop and uses them at once.
     fn count_start(&mut self) {
         if self.may_take_current() && !self.crashes.counts(&self.view.current) {
             self.count_in_advance();
@@ -174,8 +174,8 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // The reply took as long as the lock's TTL, as when this process was frozen. The lock may
-        // have expired and the data may be stale, so don't begin a restart based on it.
+        // If the reply took longer than the lock's TTL (say, this process was frozen), the lock may
+        // have expired and the reply may be stale. Cancel any restart that has not yet begun.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
         }
@@ -204,7 +204,7 @@ impl RolloutMachine {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.is_sent = false;
         }
-        // Give up the restart. Its key `trying` must go, as a failed write may have stored it.
+        // Cancel the restart, and delete its `trying` marker: a failed write may have stored it.
         if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }
@@ -279,9 +279,9 @@ impl RolloutMachine {
         self.view = view;
     }
 
-    /// Forgets the revisions, lock token and crash count after the cluster was replaced
-    /// ([rule 8](super)). The command keeps its variables. They get a revision again once the new
-    /// cluster has the same settings.
+    /// Forgets the revisions, lock token and crash count after the cluster was rebuilt or restored
+    /// ([rule 8](super)). The command keeps running with its settings. These get a revision again
+    /// once the new cluster stores the same values.
     fn forget_cluster(&mut self) {
         self.own.forget_revision();
         if let TurnPhase::Trying(turn) = &mut self.phase {
@@ -294,8 +294,8 @@ impl RolloutMachine {
         self.reset_crashes();
     }
 
-    /// Marks the newest settings as failed if they caused a crash loop on this host. The earlier
-    /// `exec` processes were killed with their systemd unit, so they could not report the failure.
+    /// Marks the newest settings as `failed` if they caused a crash loop on this host. Those
+    /// crashes killed `exec` along with its command, so they could not be reported at the time.
     fn blame_vanished_processes(&mut self, now: Time) {
         let state = &self.view.current;
         if self.crashes.has_looped_with(state)
@@ -342,7 +342,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Returns why the newest keys give no usable environment, unless the command already has them.
+    /// Returns why the newest settings give no usable environment; `None` if usable or in use.
     fn objection(&self) -> Option<String> {
         let current = Some(&self.view.current).filter(|state| !state.is_same_as(&self.own))?;
         usable(current.variables.clone()).err()
@@ -359,7 +359,7 @@ impl RolloutMachine {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Schedules the next poll of the rollout: no watch reports a freed lock or an elapsed delay.
+    /// Schedules the next read of the rollout's state: watches miss lock releases and timeouts.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -391,7 +391,7 @@ impl RolloutMachine {
         self.look_at = Some(now + RETRY_PAUSE);
     }
 
-    /// Releases the rollout's lock or stops waiting for it, unless the restart has already begun.
+    /// Cancels a restart that has not begun: gives up the rollout's lock, or the wait for it.
     fn withdraw(&mut self, now: Time) {
         match &self.phase {
             TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
@@ -425,8 +425,8 @@ impl RolloutMachine {
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
         let mut records = RolloutRecords { trying, ..self.view.records().clone() };
-        // No settings are marked `good` yet, so mark the ones that this process started with. A
-        // process that starts during this restart needs known settings to start with.
+        // If no settings are marked `good` yet, mark the ones that this process runs with. A
+        // process that starts during the trial then uses those, not the untested new settings.
         if records.good.is_none() && self.was_own_good {
             records.good = Some(self.own.to_record());
         }
@@ -454,7 +454,7 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        // Keep a crash count for settings that are still rolling out: the next restart needs it.
+        // After a stable run, reset the crash count, unless it is for settings still rolling out.
         let current = &self.view.current;
         let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
         if self.crashes.is_outlived(now) && !awaits_turn {
@@ -464,8 +464,8 @@ impl RolloutMachine {
         if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
             return;
         }
-        // The command's startup phase ends once its health is known, and the process has then had
-        // time to queue for the rollout's lock if newer settings are pending.
+        // The command's health is now known. End its startup phase after `QUEUE_TIME`, which lets
+        // this process first queue for the rollout's lock if there are newer settings.
         self.start_ends_at.get_or_insert(now + QUEUE_TIME);
         if !matches!(self.phase, TurnPhase::Trying(_)) {
             self.look_by(now);
@@ -475,7 +475,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Takes the next step of this process's restart, if it was waiting for the command's health.
+    /// Advances this process's restart with new settings, if the health checks so far allow that.
     fn advance_turn(&mut self, now: Time) {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
@@ -488,8 +488,8 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                // Keep the lock until the command's health is known, unless it was already sick and
-                // has rolled back: its check would take long to fail, blocking the others.
+                // Hold the rollout's lock until the command's health is known. Don't wait if it was
+                // unhealthy before and has rolled back: its slow, failing check would block others.
                 let postponed = self.postponed.as_ref();
                 let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
                 let is_unproven = self.is_running() && !has_verdict && !was_sick;
@@ -507,8 +507,8 @@ impl RolloutMachine {
         }
     }
 
-    /// If a stop signal arrived while new settings are on trial, returns when to end the trial.
-    /// Until then, the process waits for the command's exit code, which may reveal an OOM kill.
+    /// If `exec` got a stop signal while trying new settings, returns how long to await the
+    /// command's exit code. That code may reveal an OOM kill, which means that the settings failed.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -516,8 +516,8 @@ impl RolloutMachine {
     }
 
     fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
-        // Wait for `--min-healthy` only if a failure of this restart would stop the rollout. In
-        // other cases, waiting would only delay settings that revert or fix a bad change.
+        // A failure stops the rollout only if the command was healthy and these settings are still
+        // the newest. Only then wait for `--min-healthy`; otherwise that would just delay a fix.
         let can_halt = turn.was_healthy && turn.state.is_same_as(&self.view.current);
         match self.health.verdict().cloned() {
             Some(HealthVerdict::Proven) => self.keep_new_state(now),
@@ -584,8 +584,8 @@ impl RolloutMachine {
 
     fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
         let is_signalled = self.signalled_at.is_some();
-        // After an OOM kill, systemd also sends `exec` a stop signal, so a SIGKILL is a failure
-        // despite that signal. The exception is a restart, where `exec` itself sends SIGKILL.
+        // An exit after a stop signal is normally no failure. SIGKILL is, because systemd signals
+        // `exec` after an OOM kill too. During a restart, though, `exec` sends SIGKILL itself.
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
@@ -610,8 +610,8 @@ impl RolloutMachine {
             }
         }
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
-        // Settings that are not marked `good` were tried as a fix for a crash loop. If they fail at
-        // startup, reset the crash count, so that the next start uses the `good` ones again.
+        // A crash loop makes `exec` start with the newest settings rather than the `good` ones. If
+        // those fail at startup too, reset the crash count, so that the next start uses `good`.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
         // Exit code 0 counts as a crash only during startup. Later, it means that the command has
         // finished its work, for example after a maximum number of jobs.
@@ -636,8 +636,8 @@ impl RolloutMachine {
         self.command = CommandPhase::Exited(now + LEAVE_MAX);
     }
 
-    /// After a failed startup, restarts the command with the newest settings, without the rollout's
-    /// lock. If it waited for the lock, no process would live long enough to try a fix.
+    /// After a failed startup, restarts the command with the newest settings, which may be a fix.
+    /// It skips the rollout's lock, because this process would exit before it got the lock.
     fn repair_start(&mut self, now: Time) {
         if !self.may_take_current() || self.signalled_at.is_some() {
             self.command = CommandPhase::Exited(now);
@@ -680,8 +680,8 @@ impl RolloutMachine {
         self.look_at = Some(self.look_at.map_or(at, |due| due.min(at)));
     }
 
-    /// Returns when to poll the rollout's keys next. A process doesn't poll while it waits for the
-    /// lock or a health check, or else each restart would cause reads by all waiting processes.
+    /// Returns when to read the rollout's state next. A process doesn't read while it awaits the
+    /// lock or its pre-restart health check, or each restart would make all waiting ones read.
     fn next_look_at(&self) -> Option<Time> {
         let is_waiting = matches!(self.phase, TurnPhase::Queued | TurnPhase::Checking(_));
         self.look_at.filter(|_| self.requested_at.is_none() && !is_waiting)

@@ -15,8 +15,8 @@ use crate::term::exit::CliExitCode;
 pub(super) enum RolloutEvent {
     /// Time has passed, and nothing else has happened.
     Tick,
-    /// A key with the command's settings, or one of the rollout's keys `good`, `trying` and
-    /// `failed`, may have changed.
+    /// A watch has fired: the command's settings, or the rollout's progress, may have changed in
+    /// the cluster.
     Changed,
     /// The reply to a [`RolloutAction::Request`].
     Replied(Result<StoreReply, CliError>),
@@ -25,7 +25,7 @@ pub(super) enum RolloutEvent {
     /// caused this, or `None` if the lock's lease has ended.
     LockLost(Option<CliError>),
     Checked(Result<(), String>),
-    /// The command was restarted with the requested state.
+    /// The user's command was restarted with the settings that the state machine requested.
     Restarted,
     /// The command could not be started with the new settings, for this reason. The running command
     /// was therefore not stopped.
@@ -50,8 +50,7 @@ pub(super) enum RolloutAction {
     /// start with them, the running command is left alone.
     Try(PrefixState),
     /// Restarts the command with these settings, without first checking that it can start with
-    /// them. Like `Try`, this cancels a running health check, and the next event is the restart's
-    /// outcome.
+    /// them. Any restart cancels a running health check, and its outcome is the next event.
     Restart(PrefixState),
     Report(OwnReport),
     /// Stores this host's crash count for the next start, or deletes it if `None`.
@@ -60,8 +59,8 @@ pub(super) enum RolloutAction {
     Exit,
 }
 
-/// The report in which this process publishes its health and the revision of its settings, with the
-/// id of the cluster that this revision belongs to.
+/// This process's status report (its health, and the revision of its settings), together with the
+/// id of the cluster that issued that revision.
 #[derive(Debug, Clone)]
 pub(super) struct OwnReport {
     pub(super) report: ProcessReport,
@@ -82,17 +81,19 @@ impl OwnReport {
 
 #[derive(Debug)]
 pub(super) enum StoreRequest {
-    /// Reads the current settings and the rollout's progress. `is_for_turn` means that the process
-    /// is about to restart its command. The read then includes the previous `good` settings, if a
-    /// failure could make the rollout return to them.
+    /// Reads the current settings and the rollout's progress. `is_for_turn` is true while this
+    /// process is trying new settings, or storing the result. If the current settings are marked
+    /// `good`, the read then also fetches the previous `good` ones, to fall back to after a
+    /// failure.
     Look { is_for_turn: bool },
-    /// Compare-and-swaps the rollout's keys `good`, `trying` and `failed`. The pair holds the
-    /// values as they were read, and the new values.
+    /// Updates the rollout's progress (its keys `good`, `trying` and `failed`) by compare-and-swap.
+    /// The pair holds the expected old values, and the new values.
     Replace(Box<(StoredRecords, RolloutRecords)>),
 }
 
 impl StoreRequest {
-    /// Executes the request. `replace` writes the records, and returns `false` on a conflict.
+    /// Executes this read or write of the rollout's state in `store`. The callback `replace` does
+    /// the compare-and-swap for a write, and returns `false` on a conflict.
     pub(super) fn execute<S: RolloutSource>(
         self,
         observer: &mut RolloutObserver,

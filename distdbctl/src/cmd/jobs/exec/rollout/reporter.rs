@@ -29,8 +29,8 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);
 
-/// At its start, a process reads at most this many of the rollout's keys, to warn if another
-/// process uses the same rollout name with a different prefix. The limit keeps that cheap in a
+/// At startup, `exec --rollout` warns if another process uses the same rollout name with a
+/// different key prefix. It reads at most this many keys to find out, which keeps that cheap in a
 /// large fleet.
 const SEARCHED_KEYS_MAX: u64 = 32;
 
@@ -81,7 +81,7 @@ impl ProcessReporter {
 struct ProcessKey {
     client: UnloggedLeaseClient,
     name: String,
-    /// The cluster that has granted the lease.
+    /// The id of the cluster that granted `lease`, kept to detect that the cluster was replaced.
     cluster_id: Option<ClusterId>,
     lease: Option<LeaseId>,
     stored: Option<ProcessReport>,
@@ -125,7 +125,8 @@ impl ProcessKey {
         Ok(())
     }
 
-    /// Renews the lease, and puts the key if it is missing or out of date.
+    /// Stores this process's status report `own` in the cluster, if it is missing or out of date
+    /// there. First renews or grants the lease that the report's key is attached to.
     fn publish(&mut self, own: &OwnReport) -> Result<(), CliError> {
         self.forget_lease_of_replaced_cluster()?;
         let report = &own.for_cluster(self.cluster_id);

@@ -70,8 +70,8 @@ impl EventBell {
     }
 }
 
-/// Starts a thread that sends an event for each change of the prefix or the rollout's records. It
-/// sets `has_reconnected` whenever the watches restart.
+/// Starts a thread that sends `Changed` whenever the settings or the rollout's progress change in
+/// the cluster. It sets `has_reconnected` each time its watches are started or restarted.
 pub(super) fn watch(
     mut changes: KeyChangeWatcher,
     has_reconnected: Arc<AtomicBool>,
@@ -85,7 +85,8 @@ pub(super) fn watch(
             }
         };
         loop {
-            // Don't report the error here: the event below causes a read, which reports it.
+            // Don't print a watch error here. The `Changed` event below makes the state machine
+            // read the keys, and that read reports the error.
             if changes.wait_silently_until(None, &mut observe).is_err() {
                 changes.rest(RETRY_PAUSE);
             }
@@ -102,8 +103,8 @@ pub(super) fn watch(
 pub(super) struct RequestServer {
     pub(super) store: RolloutStore,
     pub(super) observer: RolloutObserver,
-    /// Identifies the last version of the settings whose unusable keys were warned about, so that
-    /// reading the same version again does not repeat the warnings.
+    /// The version of the settings that was last read. Warnings about keys that can't become
+    /// environment variables are printed only when this version changes, so that they don't repeat.
     pub(super) warned_of: RolloutRecord,
     pub(super) has_reconnected: Arc<AtomicBool>,
     pub(super) style: StderrMessageStyle,
@@ -166,7 +167,7 @@ pub(super) fn count_crashes(
     })
 }
 
-/// A thread that makes one claim to the rollout's lock, and keeps its lease alive.
+/// A thread that requests the rollout's lock once, and keeps the lock's lease alive.
 pub(super) struct LockThread {
     pub(super) events: Receiver<RolloutEvent>,
     /// Closing this pipe makes the thread release the lock.

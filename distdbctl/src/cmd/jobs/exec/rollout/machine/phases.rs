@@ -20,9 +20,9 @@ pub(super) enum TurnPhase {
     /// is about to try the new settings.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
-    /// The trial of the new settings is over, but the process keeps the rollout's lock until it has
-    /// stored the result, and knows the restarted command's health. It doesn't wait for the health
-    /// if the command was already sick and has been rolled back.
+    /// The trial of the new settings is over. The process keeps the rollout's lock until it has
+    /// stored the result and knows its command's health. It skips the wait for the health if it has
+    /// rolled back a command that was unhealthy even before the trial.
     Closing,
 }
 
@@ -30,8 +30,8 @@ pub(super) enum TurnPhase {
 pub(super) enum CommandPhase {
     Running,
     Restarting,
-    /// The command failed at its first start. Until this deadline, the process waits for a new read
-    /// of the keys, to retry the command with the newest settings ([rule 1](super::super)).
+    /// The command has failed while `exec` was starting up. Until this deadline, `exec` waits for a
+    /// fresh read of the settings, to retry with the newest ones ([rule 1](super::super)).
     AwaitingRepair(Time),
     /// The command has exited. Until this deadline, `exec` delays its own exit to store the result
     /// of its last restart in the cluster.

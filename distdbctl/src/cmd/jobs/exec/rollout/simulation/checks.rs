@@ -15,8 +15,9 @@ use crate::support::rollout::records::{RolloutRecord, StoredRecords};
 /// is long enough to repeat a request that timed out.
 const RECORDING_MAX: Duration = Duration::from_secs(9);
 
-/// If a restart's failure could not stop the rollout, the process must accept the new settings once
-/// the health check has passed for this long, without waiting for `--min-healthy`.
+/// A process must accept new settings once its health check has passed for this long, if it has no
+/// reason to wait for `--min-healthy`. It has none if its failure would not stop the rollout, as
+/// when it was already unhealthy.
 const HARMLESS_TURN_MAX: Duration = Duration::from_secs(3);
 
 /// After acquiring the rollout's lock, a sick process must restart its command within this time, if
@@ -25,20 +26,22 @@ const DECISION_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct PropertyChecker {
-    /// All settings that were ever marked as `good`, or that a process started with while none were
-    /// marked.
+    /// The settings that count as having worked at some time: those ever marked `good`, and those
+    /// that a process started with while no settings were marked `good`.
     once_good: BTreeSet<ModelSettings>,
     /// By process name: the settings that its command ran with when the process last stored its
     /// status report.
     pub(super) reported_states: BTreeMap<String, ModelSettings>,
-    /// The machines whose last command exited with code 0 during startup. Each maps to the value
-    /// that the rollout's key `good` had at that time.
+    /// The machines whose command exited with code 0 during startup, which counts as a crash loop.
+    /// Each maps to the rollout's `good` marker at that start, for checking the machine's next
+    /// start.
     quiet_exits: BTreeMap<usize, RolloutRecord>,
     /// When the cluster was last replaced.
     replaced_at: Option<Time>,
 }
 
-/// The rollout's records as they were before a write.
+/// A snapshot of the rollout's keys `good`, `trying` and `failed`, taken before a simulated write
+/// so that the write can be checked.
 pub(super) struct ObservedRecords {
     stored: StoredRecords,
     good: Option<ModelSettings>,
@@ -50,15 +53,14 @@ pub(super) struct ObservedProcess {
     has_check_passed: bool,
     has_check_ever_passed: bool,
     has_restarted: bool,
-    /// Whether the command was in a crash loop on this host when the process started. The process
-    /// may then treat its command as sick although the health check passes.
+    /// Whether the command was in a crash loop on this host when the process started. If so, the
+    /// checker doesn't require the process to mark new settings as `failed` after another crash.
     has_looped: bool,
     /// The new settings that the process last tried in the rollout, and whether its health check
     /// passed before it tried them.
     turn: Option<(ModelSettings, bool)>,
     is_in_turn: bool,
-    /// Whether the process held the rollout's lock when it sent its last request. `halted` has the
-    /// settings that were marked as failed at that time, if any.
+    /// Whether the process held the rollout's lock when it sent its last request to the store.
     held_lock: bool,
     halted: Option<ModelSettings>,
     /// What the process saw at its last read: the newest settings, and whether other processes held
@@ -81,8 +83,8 @@ pub(super) struct ObservedProcess {
     /// to start up.
     is_sick: bool,
     passing_since: Option<Time>,
-    /// How many health checks have finished since the process could have accepted the new settings.
-    /// Such checks delay the rollout needlessly.
+    /// The number of health checks that the process ran after it could already have accepted the
+    /// new settings. Each one delays the rollout needlessly.
     needless_checks: u32,
     /// The last settings with which the command's health check kept passing for `--min-healthy`.
     proven: Option<ModelSettings>,
@@ -162,14 +164,14 @@ impl SimulatedFleet {
         }
     }
 
-    /// Tells the property checker that the simulated cluster was replaced by a new one. The checker
-    /// forgets what it expected from the old cluster's keys `good` and `failed`.
+    /// Tells the property checker that the simulated cluster was rebuilt or restored. The checker
+    /// drops expectations that relied on the old cluster, such as a failure still to be recorded.
     pub(super) fn on_cluster_replaced(&mut self) {
         self.checker.replaced_at = Some(self.now);
         self.checker.quiet_exits.clear();
         self.checker.once_good.extend(self.store.good());
-        // Allow the new cluster's initial settings to be marked as `good`, because a process that
-        // starts in this cluster would use them too.
+        // A process that starts in the new cluster would use its initial settings. So treat them as
+        // having worked before, which lets the rollout mark them as `good`.
         self.checker.once_good.insert(self.store.current());
         for process in self.machines.iter_mut().filter_map(|machine| machine.process.as_mut()) {
             process.observed.failure = None;
@@ -254,8 +256,9 @@ impl SimulatedFleet {
             let Some(observed) = machine.process.as_ref().map(|process| &process.observed) else {
                 continue;
             };
-            // A process that has lost the lock can't stop others from restarting, so it is excused
-            // for a while. It loses the lock in a partition, and also when the cluster is replaced.
+            // If the settings have failed on machine `other`, its lock must keep `at` from trying
+            // them. Don't assert that soon after a partition or a cluster replacement, because
+            // `other` may have lost the lock then.
             let cut_until = machine.cut_until.max(self.checker.replaced_at.unwrap_or_default());
             let has_had_contact = cut_until + RECORDING_MAX * 4 < self.now;
             let is_unrecorded = observed.failure.is_some_and(|failure| failure.0 == settings);
@@ -329,7 +332,8 @@ impl SimulatedFleet {
         assert!(!is_unrecorded || !has_had_contact, "1: {at} exits without recording a failure");
     }
 
-    /// Checks the records that machine `at` has just written against those from `before` the write.
+    /// Asserts that machine `at`'s write to the rollout's keys `good`, `trying` and `failed` was
+    /// allowed. `before` has their values from before the write.
     pub(super) fn check_write(&mut self, at: usize, before: &ObservedRecords) {
         let old = &before.stored.records;
         let new = self.store.stored.records.clone();
@@ -409,8 +413,9 @@ impl SimulatedFleet {
             let is_healthy =
                 self.passes_check(at, process.settings) && self.stays_up(process.settings);
             is_anyone_healthy |= is_healthy;
-            // A process whose command was already sick never stops the rollout. So it may keep its
-            // old settings if the new ones make its command exit.
+            // An unhealthy process may stay on its old settings if the new ones make its command
+            // exit. It then rolls back, but doesn't stop the rollout, because it was already
+            // unhealthy.
             let is_excused = !is_healthy && !self.stays_up(current);
             let may_be_restarting = !self.stays_up(process.settings);
             let is_done = process.settings == current || is_excused || may_be_restarting;

@@ -267,8 +267,8 @@ impl SimulatedFleet {
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         if processes.any(|process| Some(process.settings) == self.exhausting) {
-            // Crash after 10 s with exit code 1. `exec` would take exit code 0 for a normal end,
-            // because the command's startup is over by then.
+            // Crash after 10 s. The exit code must be nonzero: that long after startup, `exec`
+            // treats exit code 0 as a normal end rather than a crash.
             return Some((Duration::from_secs(10), 1));
         }
         match self.behaviors[settings.value] {

@@ -24,8 +24,7 @@ use crate::support::rollout::records::CrashCount;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// The simulated values of systemd's `RestartSec=` (`RESTART_PAUSE`), and of the flag `--timeout`
-/// of `exec` (`REQUEST_TIMEOUT`).
+/// How long the simulated systemd waits before it restarts `exec` (`RestartSec=`).
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,8 +45,8 @@ pub(super) enum MachineOccurrence {
     /// The command exits. The fields are the number of its run, and the exit code.
     Exit(u64, u8),
     CheckEnds(u64),
-    /// A request for the rollout's lock arrives at the store. The field is its fencing token, which
-    /// `Grant` and `Loss` also carry when they tell the process that it has got or lost the lock.
+    /// A process's request for the rollout's lock arrives at the store. The field here, and in
+    /// `Grant` and `Loss`, is that request's fencing token.
     Claim(u64),
     Grant(u64),
     Loss(u64),
@@ -60,9 +59,10 @@ pub(super) struct SimulatedProcess {
     observer: RolloutObserver,
     /// The process's latest report, and whether the store has received it.
     report: Option<(OwnReport, bool)>,
-    /// The token of the process's lock claim, while it waits for or holds the lock.
+    /// The fencing token of the process's request for the rollout's lock, while it waits for or
+    /// holds that lock.
     pub(super) claim: Option<u64>,
-    /// The number of the command's run, while it runs.
+    /// A unique id for the current run of the simulated command; `None` while it is not running.
     pub(super) run: Option<u64>,
     pub(super) settings: ModelSettings,
     started_at: Time,
@@ -100,13 +100,14 @@ pub(super) struct SimulatedFleet {
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
     pub(super) waiter: Option<SimulatedWaiter>,
-    /// The last time at which the rollout's lock was in use, ignoring uses so brief that the polls
-    /// of `wait rollout` could miss them.
+    /// When the rollout's lock was last held or waited for. Very brief uses don't count, because
+    /// the simulated command `wait rollout` polls the lock, and could miss them.
     pub(super) lock_busy_at: Time,
     lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
     agenda: BTreeMap<(Time, u64), (usize, MachineOccurrence)>,
-    /// For each lock claim that is no longer renewed, by token: when it ends.
+    /// When each abandoned request for the rollout's lock will be released or expire, by fencing
+    /// token.
     lapses: BTreeMap<u64, Time>,
     counter: u64,
     shows_events: bool,
@@ -290,8 +291,8 @@ impl SimulatedFleet {
         self.start_command(at, settings);
     }
 
-    /// Removes the machine's process after an exit or a kill. A lock claim that was not released
-    /// stays until its lease expires.
+    /// Removes the simulated `exec` process of machine `at` after an exit or a kill. If it still
+    /// held or waited for the rollout's lock, it keeps doing so until its lease expires.
     pub(super) fn end_process(&mut self, at: usize, downtime: Duration) {
         self.agenda.retain(|_, (machine, _)| *machine != at);
         self.stop_renewing_report(at);
@@ -483,7 +484,8 @@ impl SimulatedFleet {
         self.lapses.entry(token).or_insert(self.now + delay);
     }
 
-    /// Cuts a machine off from the store. Its lock claim ends if that lasts for the lock's TTL.
+    /// Partitions machine `at` from the store for `duration`. If that exceeds the TTL of the
+    /// rollout's lock, the machine loses the lock, or its place in the lock's queue.
     pub(super) fn cut(&mut self, at: usize, duration: Duration) {
         let until = self.machines[at].cut_until.max(self.now + duration);
         self.machines[at].cut_until = until;
@@ -508,8 +510,9 @@ impl SimulatedFleet {
         for at in 0..self.machines.len() {
             let process = self.machines[at].process.as_mut();
             if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
-                // Report the loss under a token that is never issued. The new cluster may give the
-                // old token to another process, and the two must not be confused.
+                // Give the lost lock request a dummy fencing token. The new cluster may issue the
+                // old token to another process, and the loss event must not be confused with that
+                // one.
                 *claim = u64::MAX - at as u64;
                 let loss = MachineOccurrence::Loss(*claim);
                 self.soon(at, loss);
@@ -524,8 +527,9 @@ impl SimulatedFleet {
         };
         let ended = self.store.claims.remove(rank);
         if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
-            // The lock was in use for so long that a poll of `wait rollout` must have seen that. So
-            // `wait rollout` can't count the lock as free from any earlier time.
+            // Record this use of the lock, because it lasted long enough for the polling command
+            // `wait rollout` to see it. The checker asserts that `wait rollout` waits long enough
+            // after it.
             self.lock_busy_at = self.now;
         }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);

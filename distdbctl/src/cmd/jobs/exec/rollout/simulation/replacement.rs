@@ -7,9 +7,9 @@ use crate::cmd::jobs::exec::rollout::simulation::store::{ModelSettings, ModelSto
 use crate::support::rollout::records::StoredRecords;
 
 impl SimulatedFleet {
-    /// Replaces the cluster with a new one that has lower or higher revisions, and the current or
-    /// earlier settings. With `is_imported`, the rollout's records are copied too, as by `export`
-    /// and `import`.
+    /// Replaces the simulated cluster with a freshly built one. It gets a random revision, and the
+    /// current or the previous settings. With `is_imported`, the rollout's keys `good`, `trying`
+    /// and `failed` are copied too, as `export` and `import` would do.
     pub(super) fn rebuild_cluster(&mut self, is_imported: bool) {
         let highest = [1, self.store.revision(), self.store.revision() * 2];
         let highest = highest[self.rng.random_range(..highest.len())];

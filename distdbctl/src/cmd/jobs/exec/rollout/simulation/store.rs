@@ -20,12 +20,13 @@ use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 
-/// A restore from a backup skips a range of revisions. A read at a skipped revision fails as
-/// compacted, unless it is less than this many revisions before the next write. A real node does
-/// the same, with larger numbers.
+/// Restoring a backup makes the revision counter jump. In the model, a read at a skipped revision
+/// fails as compacted if the next write is at least this many revisions later. A real node does the
+/// same, with larger numbers.
 const GAP_MARGIN: u64 = 100;
 
-/// The model of the keys below the prefix. `value` selects how the simulated service behaves.
+/// The simulated configuration keys that are rolled out. `value` selects how the simulated service
+/// behaves with them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ModelSettings {
     pub(super) value: usize,
@@ -73,8 +74,8 @@ pub(super) struct ModelStore {
     gaps: Vec<Range<u64>>,
     /// The revisions at which any key was written or deleted.
     writes: BTreeSet<u64>,
-    /// Maps the revision of each change to the resulting settings, and to the highest
-    /// `mod_revision` among the keys that hold those settings.
+    /// Every version of the settings, by the revision at which it took effect. The second field is
+    /// the highest `mod_revision` among that version's keys.
     history: BTreeMap<u64, (ModelSettings, u64)>,
     /// The revision of the last write to the key that holds [`ModelSettings::value`].
     value_written_at: u64,
@@ -135,14 +136,15 @@ impl ModelStore {
     }
 
     pub(super) fn is_change(&self, revision: u64) -> bool {
-        // A restore skips a range of revisions. The last change before the restore may be known by
-        // a revision after that range, so accept all such revisions.
+        // A restore makes the revision counter jump. The last change before the restore may then be
+        // referred to by a revision after the jump, so accept any revision after a jump.
         let follows_gap = self.gaps.iter().any(|gap| gap.end <= revision);
         self.history.contains_key(&revision) || revision <= self.floor || follows_gap
     }
 
-    /// Returns the settings that `record`, a value of `good`, `trying` or `failed`, refers to by
-    /// revision. Returns `None` if that revision is from another cluster, or a restore skipped it.
+    /// Looks up the settings at the revision stored in `record`, a rollout marker that was written
+    /// at revision `written_at`. Returns `None` if the stored revision is from another cluster, or
+    /// a restore skipped it.
     pub(super) fn named_by(
         &self,
         record: &RolloutRecord,
@@ -165,8 +167,9 @@ impl ModelStore {
         states.find(|state| *state != self.good())?
     }
 
-    /// Whether the rollout is stopped: the current settings are marked as `failed`, and compaction
-    /// has left enough history for any process to see that.
+    /// Whether all processes can tell that the rollout is stopped. The current settings must be
+    /// marked `failed`. That marker names a revision, which must be uncompacted or still the latest
+    /// change.
     pub(super) fn is_halted(&self) -> bool {
         self.stored.records.failed.as_ref().is_some_and(|failed| {
             let is_unchanged = self.history.range(failed.revision + 1..).next().is_none();
@@ -175,8 +178,9 @@ impl ModelStore {
         })
     }
 
-    /// Whether the current settings are marked as `failed`. Unlike [`Self::is_halted`], this is
-    /// true even if compaction has removed the history that a new process needs to see that.
+    /// Whether the current settings are marked `failed`. Unlike [`Self::is_halted`], this ignores
+    /// whether the marker's revision was compacted, which can keep a new process from recognizing
+    /// it.
     pub(super) fn is_failed_current(&self) -> bool {
         let failed = self.stored.records.failed.as_ref();
         let named = failed.and_then(|failed| self.named_by(failed, self.stored.mod_revisions[2]));
@@ -197,7 +201,8 @@ impl ModelStore {
         self.floor = self.next_write();
     }
 
-    /// Replaces the records. Returns `false` and writes nothing if they have changed since `old`.
+    /// Compare-and-swaps the rollout's keys `good`, `trying` and `failed`. Returns `false` and
+    /// writes nothing if they have changed since `old` was read.
     pub(super) fn replace(&mut self, old: &StoredRecords, new: &RolloutRecords) -> bool {
         if old.mod_revisions != self.stored.mod_revisions {
             return false;

@@ -63,7 +63,8 @@ impl SimulatedFleet {
         }
     }
 
-    /// Asserts that `wait rollout` ends if the current state is already `good`.
+    /// Asserts that the command `wait rollout` returns promptly if the newest settings are already
+    /// marked `good`.
     pub(super) fn check_wait_ends(&mut self) {
         if self.store.good() == Some(self.store.current()) {
             self.start_waiter();

@@ -52,8 +52,8 @@ struct StorePair {
     /// The revisions at which reads from the model and the real node are compared: the revision of
     /// each change, and its two neighbors.
     revisions: Vec<u64>,
-    /// The keys below the prefix as they were before the last change, to test whether the model and
-    /// the real node both detect that change.
+    /// The settings as read at the previous comparison. The test checks that the model and the real
+    /// node agree on whether they have changed since.
     earlier_state: Option<PrefixState>,
 }
 
@@ -115,8 +115,8 @@ impl StorePair {
         self.compare();
     }
 
-    /// Adds a claim to the lock. The first is granted; later ones wait while the returned client
-    /// lives.
+    /// Requests the rollout's lock in both the real node and the model. The first request gets the
+    /// lock. Later ones stay queued until the returned client is dropped.
     fn claim_lock(&mut self) -> CliNodeClient {
         let lease = self.ctl("lease grant 1h");
         let claim = json!({"op": "lock", "name": "rollout/web/lock", "lease": lease.trim()});
