@@ -43,17 +43,21 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// The limit on an evaluation's time and memory. A step is one instruction, or 64 bytes of created
-/// data. This is enough for a few lines for each of 100,000 keys and, unlike a timeout, is the same
-/// on all machines.
+/// The most steps that one evaluation of a Jinja template may take, which bounds its time and
+/// memory. A step is one instruction, or 64 bytes of created data.
+///
+/// This suffices to print a few lines for each of 100,000 keys. Unlike a timeout, it is the same on
+/// all machines.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// The longest text that a template may produce; far more than a configuration file needs.
 const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The most trial evaluations of a template. A trial uses dummy values for unread keys, to learn
-/// which keys to fetch together. One trial is enough if key names don't depend on values, and two
-/// if the names come from a list. After the last trial, the remaining keys are read one at a time.
+/// The most trial runs of a Jinja template. A trial may use dummy values for keys that were not
+/// read yet, to learn which keys to fetch in one batch.
+///
+/// One trial suffices if no key's name depends on a value, and two if the names come from a list in
+/// another key. After the last trial, the remaining keys are read one at a time.
 const GUESSING_ROUNDS_MAX: usize = 3;
 
 /// A parsed Jinja template, which has passed the checks of its syntax and names.
@@ -62,10 +66,11 @@ pub(crate) struct JinjaTemplate {
     name: String,
     syntax: SyntaxConfig,
     literals: ExtractedJinjaLiterals,
-    /// The offset for line numbers in messages: 1 if a `#jinja2:` header was removed, and else 0.
+    /// What to add to line numbers in messages: 1 if the template's first line was a `#jinja2:`
+    /// header, which is removed before parsing, and else 0.
     lines_skipped: usize,
-    /// The arguments of `keys()` that look like mistakes, each with its error message. They are
-    /// reported only if no key has that prefix.
+    /// The prefixes in the template's calls of `keys()` that look like mistakes, such as one that
+    /// contains `{{`. Each has the error to report if no key has that prefix.
     suspect_prefixes: Vec<(String, String)>,
 }
 
@@ -193,8 +198,9 @@ impl JinjaTemplate {
         Ok(text.into_bytes())
     }
 
-    /// Converts MiniJinja's error into one that names the line, and blames either the template or
-    /// the data. If no key was read, the data can't be the cause.
+    /// Converts MiniJinja's error into one that names the template's line, and says whether the
+    /// template or a key's value is at fault. `has_read` is whether the template has read any key.
+    /// If it has not, no value can be at fault.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
     fn explain(&self, error: &Error, has_read: bool) -> RenderError {
         let line = error.line().map(|line| line + self.lines_skipped);

@@ -101,8 +101,8 @@ struct DotenvValue<'a> {
     bytes: Vec<u8>,
     /// Whether the value has something like `$NAME`, which another program would have expanded.
     has_variable: bool,
-    /// Whether the value has a backslash that a shell would remove. This parser keeps it, because
-    /// it probably belongs to a regular expression.
+    /// Whether an unquoted .env value has an escape such as `\(`, whose backslash a shell would
+    /// remove. This parser keeps the backslash, because the value is probably a regular expression.
     has_escape: bool,
 }
 
@@ -139,8 +139,8 @@ impl<'a> DotenvValue<'a> {
         let value = raw.trim_ascii();
         let has = |part: &str| memchr::memmem::find(raw, part.as_bytes()).is_some();
         let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
-        // A backslash before one of these characters is a shell escape. Regular expressions escape
-        // other characters, and their backslashes are kept.
+        // Refuse an unquoted value with a shell escape such as `\&` or `\;`. A backslash before
+        // other characters, as in `\d`, probably belongs to a regular expression, and is kept.
         let is_escape = |pair: &[u8]| pair[0] == b'\\' && b" &;,'\"`!#<>".contains(&pair[1]);
         if value.ends_with(b"\\") || value.windows(2).any(is_escape) {
             return Err(("has a backslash that only a shell would remove", SINGLE_QUOTES));
@@ -161,8 +161,9 @@ impl<'a> DotenvValue<'a> {
     }
 
     fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
-        // Compose reads \' as a literal quote, but a shell as a backslash and the closing quote.
-        // Follow the shell only if the text after it looks like the end of the quoted part.
+        // Inside single quotes, `\'` is ambiguous. Docker Compose reads it as a literal quote, but
+        // a shell as a backslash and the closing quote. Follow the shell only if the line ends
+        // there, or goes on with `\'` or `"'"`, as shell quoting does.
         let is_end = |after: &[u8]| {
             is_line_end(skip_blanks(after))
                 || after.starts_with(b"\\'")
@@ -182,8 +183,9 @@ impl<'a> DotenvValue<'a> {
     }
 
     fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
-        // Detect Windows paths such as C:\temp. Next to a drive letter or an unknown escape, \n, \r
-        // and \t may be literal text, so the value is refused as ambiguous.
+        // Detect Windows paths: in `"C:\temp"`, the `\t` is probably not meant as a tab. A value
+        // counts as a path if it starts like one, or has an unknown escape. A path that contains
+        // `\n`, `\r` or `\t` is refused as ambiguous.
         let mut is_path = matches!(
             text,
             [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]

@@ -63,8 +63,8 @@ impl ImportEntries {
         self.push(line, key, whole, value)
     }
 
-    /// Adds an entry like [`Self::add`], but for a key that was decoded from base64, and so may be
-    /// binary.
+    /// Queues a key and its value for the import. Unlike [`Self::add`], it takes the key as bytes,
+    /// because a key that was decoded from base64 may be binary.
     pub(crate) fn add_bytes(
         &mut self,
         line: u64,

@@ -21,15 +21,17 @@ const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_
     DOTNET_STARTUP_HOOKS GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
 
 /// Variables whose values bash, dash or zsh evaluate as arithmetic, even if they are quoted. That
-/// evaluation runs the command in `a[$(...)]`, even if the value only names another variable that
-/// holds this text.
+/// can run a command: `RANDOM='a[$(cmd)]'` runs `cmd`. So does `RANDOM=x` if the variable `x` holds
+/// that text.
 const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE KEYTIMEOUT LINES \
     LISTMAX LOGCHECK MAILCHECK OPTIND RANDOM SAVEHIST SECONDS SHLVL SRANDOM TRY_BLOCK_ERROR \
     TRY_BLOCK_INTERRUPT UID ZLE_RPROMPT_INDENT";
 
-/// Variables whose values zsh evaluates as arithmetic, which can run a command. It does so when it
-/// uses them, not while it reads the .env file. Ordinary programs have settings with these names,
-/// so a plain word is allowed as the value, unless the same file defines that word as a variable.
+/// Variables that zsh evaluates as arithmetic when it uses them, rather than when it reads the .env
+/// file. That evaluation can run a command.
+///
+/// Ordinary programs use these names too, so `PERIOD=daily` is allowed. It is left out if the file
+/// also defines `daily`, because zsh would evaluate that variable too.
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
 /// Variables for prompts and messages, in whose values an interactive shell may substitute

@@ -11,7 +11,8 @@ const FIELDS_MAX: usize = 8;
 /// A key or field name is truncated to this many characters in a message.
 const NAME_CHARACTERS_MAX: usize = 80;
 
-/// The kinds of warning that an import has raised, each with its number of keys and the first key.
+/// The warnings that an import has raised. Maps each kind of warning to the number of affected
+/// keys, and the first such key.
 #[derive(Debug, Default)]
 pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 
@@ -25,8 +26,8 @@ pub(crate) enum ImportWarning {
         from: Mode,
         to: Mode,
     },
-    /// Keys that were exported from raft or causal mode were stored in broadcast mode, because this
-    /// cluster has no other mode.
+    /// Keys that were exported in raft or causal mode were imported in broadcast mode, because the
+    /// target cluster supports only that mode.
     MovedForGood {
         from: Mode,
     },

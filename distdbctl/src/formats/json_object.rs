@@ -34,8 +34,7 @@ impl<'a> OrderedJsonObject<'a> {
     }
 
     /// Converts the field names to lower case, because Consul's HTTP API and PowerShell write `Key`
-    /// and `Value`. Does nothing if the object already has the fields `key` and `value` (or
-    /// `value_b64`).
+    /// and `Value`. Does nothing if the object already has `key` and either `value` or `value_b64`.
     pub(crate) fn lower_names(&mut self) {
         let has = |name| self.names().any(|field_name| field_name == name);
         if !has("key") || !(has("value") || has("value_b64")) {

@@ -12,7 +12,8 @@ pub(super) struct JinjaCallArgument {
     pub(super) given: Option<Value>,
 }
 
-/// Assigns `arguments` to the parameters in `names`, a space-separated list.
+/// Matches the positional and named arguments of a Jinja call to its parameters, as Python does.
+/// `names` lists the parameters, separated by spaces.
 pub(super) fn bind<const N: usize>(
     arguments: &[Value],
     names: &'static str,

@@ -19,8 +19,8 @@ use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
 use crate::jinja::{methods, operators, prefix_map, range, string_format};
 
-/// A filter's space-separated names, and its function. Undefined arguments are refused before the
-/// call.
+/// A Jinja filter: its names, separated by spaces, and its implementation. The implementation never
+/// gets an undefined argument, because those cause an error first.
 pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
 /// The name and function of a Jinja filter that gets MiniJinja's `State` and unchecked arguments,

@@ -49,14 +49,14 @@ pub(super) fn add(
     }
 }
 
-/// Reads keys for the template functions `key`, `exists` and `keys`. It holds the snapshot of the
-/// keys weakly, since the snapshot outlives the template's evaluation.
+/// Reads keys for the template functions `key`, `exists` and `keys`. Its reference to `snapshot` is
+/// weak, so that the caller can take the snapshot out of its `Arc` after the evaluation.
 #[derive(Clone)]
 struct TemplateKeyReader {
     snapshot: Weak<Mutex<LazyKeyValueSnapshot>>,
     has_guessed: Option<Arc<AtomicBool>>,
-    /// The maps that `keys` has built in this evaluation, by prefix. Empty ones are not kept,
-    /// because a template can name any number of prefixes that have no keys.
+    /// A cache of the results of the template function `keys`, by prefix, for one evaluation. Empty
+    /// results are not cached, because a template could fill the cache with any number of them.
     prefix_maps: Arc<Mutex<BTreeMap<String, Value>>>,
 }
 
@@ -115,10 +115,12 @@ impl TemplateKeyReader {
         Ok(map)
     }
 
-    /// Whether the template gets a dummy value for `selection` instead of the real one. An unread
-    /// single key is queued, to be fetched later together with others. After the first dummy value,
-    /// this evaluation reads nothing more from the node, because the template may not need those
-    /// keys once it has the real value.
+    /// Whether the template gets a dummy value for `selection`. That happens only in a trial run,
+    /// which finds out which keys to fetch in one batch. A single key that is new is queued for
+    /// that batch.
+    ///
+    /// After the first dummy value, all unread keys and prefixes get one. The dummy may have sent
+    /// the template down a wrong branch, so reading them could be wasted.
     fn guesses(&self, selection: &Selection) -> bool {
         let Some(has_guessed) = &self.has_guessed else { return false };
         let shared = self.snapshot.upgrade().expect("it outlives the evaluation");

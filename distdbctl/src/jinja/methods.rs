@@ -28,24 +28,29 @@ pub(super) fn is_map_method(name: &str) -> bool {
 const LIST_METHODS: [&str; 10] =
     ["append", "clear", "copy", "count", "extend", "insert", "pop", "remove", "reverse", "sort"];
 
-/// Whether Python could resolve a template's `VALUE.name` to a method instead of a field, so that
-/// [`check_field`] must run. `index` is exempt: `loop.index` is common, and each check counts
-/// against the limit on evaluation steps.
+/// Whether `name` is a method of Python's strings, dicts or lists, such as `items`. Jinja2 may then
+/// resolve `x.name` to the method instead of a field, so the access needs the run-time check
+/// [`check_field`].
+///
+/// `index` is exempt, because `loop.index` is common, and each check counts against the template's
+/// limit on evaluation steps.
 pub(super) fn may_hide_field(name: &str) -> bool {
     name != "index" && (exists(name) || is_map_method(name) || LIST_METHODS.contains(&name))
 }
 
-/// The value of the parameter `purpose` of [`check_field`] when the template assigns `VALUE.name`
-/// to a variable. Any other `purpose` is the name of a Jinja test.
+/// Says that a template assigns the result of `x.name` to a variable. It is passed to
+/// [`check_field`] as `purpose`, which otherwise names the Jinja test that is applied to the
+/// result, such as `defined`.
 pub(super) const STORED: &str = "=";
 
-/// Imitates Python for a template's `value.name` where `name` is a method, such as `items`, but the
-/// author probably means a field. Returns a map to read in place of `value`, in which `name` is a
-/// dummy method.
+/// Handles a template's `value.name` where Python would find a method, such as `items`, but the
+/// author probably means a field. If the mix-up is harmless, returns a substitute for `value`: a
+/// map in which `name` is a dummy method. Otherwise returns `None`.
 ///
-/// Returns `None` unless the mix-up is harmless. It is harmless if the Jinja test named by
-/// `purpose` gives the same result for the field and the method, or if the field is missing and the
-/// result is only assigned to a variable.
+/// `purpose` says how the result is used. The mix-up is harmless in two cases:
+/// - The result is tested, as with `is defined`, and the test gives the same answer for the field
+///   and the method.
+/// - The result is only assigned to a variable, and no such field exists.
 pub(super) fn stand_in(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -66,9 +71,9 @@ pub(super) fn stand_in(
     is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
 }
 
-/// Checks a template's `value.name`, and returns the value from which to read the field `name`.
-/// Fails if Python would find a method of that name instead of the field, and this could change the
-/// result.
+/// The run-time check of a template's `value.name`. In Python, `value.items` is a method even if a
+/// field `items` exists. Fails if such a clash could change the result. Otherwise returns the
+/// object from which to read `name`, normally `value` itself.
 pub(super) fn check_field(
     state: &mut State<'_, '_>,
     value: &Value,

@@ -45,9 +45,9 @@ pub(super) fn add(to: &mut Environment<'_>) {
             });
         }
     }
-    // This filter runs before `a < b` in a chain such as `a < b < c`, and fails if Python can't
-    // order the two operands. It returns them as a list, which the next instruction unpacks onto
-    // the stack.
+    // This internal filter checks the operands of `a < b` in a chain such as `a < b < c`. It fails
+    // if Python can't compare them. Otherwise it returns both, so that they can be put back on the
+    // VM's stack for the comparison itself.
     to.add_filter(CHAIN, |state: &State<'_, '_>, left: &Value, right: &Value| {
         order(state, left, right).map(|_| vec![right.clone(), left.clone()])
     });
@@ -66,7 +66,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     });
     to.add_filter(CONCAT, concat);
     to.add_filter(FIELD, methods::check_field);
-    // Turn a string into a list of characters, or MiniJinja would not know `loop.last`.
+    // This internal filter is applied to the subject of each `for` loop. It turns a string into a
+    // list of characters, because MiniJinja can't compute `loop.last` for a string.
     to.add_filter(ITERABLE, |all: &Value| {
         if all.as_str().is_some() {
             python::items(all).map(Value::from)
@@ -89,8 +90,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(INDEX, check_item);
 }
 
-/// Checks that a template's `all[index]` means the same as in Python. Returns the operands in
-/// reverse order, to be unpacked onto MiniJinja's stack.
+/// The run-time check before a template's `all[index]`. Fails if the lookup would mean something
+/// else in Python. Returns `[index, all]`, to be put back on the VM's stack for the lookup itself.
 fn check_item(
     state: &mut State<'_, '_>,
     all: Value,
@@ -105,9 +106,12 @@ fn check_item(
     Ok(vec![index, all])
 }
 
-/// Fails if Python would refuse the slice `all[start:end:step]`. Returns the operands in reverse
-/// order, to be unpacked onto MiniJinja's stack. A copy of `all` comes last, from which the filter
-/// [`LIKE`] learns whether to mark the result as safe for HTML.
+/// The run-time check before a template's `all[start:end:step]`. Fails if Python would refuse the
+/// slice.
+///
+/// Returns the operands in reverse order, to be put back on the VM's stack, and then `all` once
+/// more. After the slicing, the filter [`LIKE`] uses that copy to mark the result as safe for HTML
+/// if `all` is.
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
@@ -118,10 +122,11 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// Fails if Jinja2 would escape an operand of `left + right` for HTML although autoescaping is off.
-/// Returns the operands in reverse order, to be unpacked onto MiniJinja's stack. Last comes an
-/// operand that is marked as safe for HTML, if any, so that the filter [`LIKE`] can mark the sum
-/// too.
+/// The run-time check before a template's `left + right`. If one operand is marked as safe for
+/// HTML, Jinja2 escapes the other, even with autoescaping off. Fails in that surprising case.
+///
+/// Returns `[right, left, marked]`, to be put back on the VM's stack. `marked` is the marked
+/// operand or none. After the addition, the filter [`LIKE`] uses it to mark the sum too.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;

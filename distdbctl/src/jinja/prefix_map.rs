@@ -9,7 +9,8 @@ use std::sync::Arc;
 use minijinja::Value;
 use minijinja::value::{DynObject, Enumerator, Object, ObjectRepr};
 
-/// The keys with a prefix, as a map from the rest of each key to its value.
+/// The result of the template function `keys(prefix)`: a map from each key, without the prefix, to
+/// its value.
 #[derive(Debug)]
 struct PrefixMap {
     entries: DynObject,

@@ -9,11 +9,12 @@ use crate::formats::tree::DEPTH_MAX;
 use crate::jinja::arguments::invalid;
 use crate::jinja::range::is_range;
 
-/// Returns `value`, or fails if it or any part of it is undefined. As an exception, the undefined
-/// result of `a if b` without `else` becomes an empty string.
+/// Returns a template's `value`, or fails if it or any part of it is undefined. As an exception,
+/// the undefined result of `a if b` without `else` becomes an empty string.
 ///
-/// This also limits the value's depth, and counts its size against the template's limit on
-/// evaluation steps. Code that traverses the value afterwards can skip both.
+/// It also fails if the value is nested too deeply, and counts the value's size against the
+/// template's limit on evaluation steps. So the caller can traverse the result without limits of
+/// its own.
 pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     if value.is_undefined() {
         return minijinja::filters::string(state, value);
@@ -135,8 +136,9 @@ pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
 
 fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    // Rust's `escape_debug` leaves the same characters unescaped as Python's `repr`, except that it
-    // escapes a combining mark at the start of a string. The leading space avoids that case.
+    // Find out whether Python's `repr` prints a character unescaped, by asking Rust's
+    // `escape_debug`. The two agree, except that Rust escapes a combining mark at the start of a
+    // string. So put a space before the character.
     let is_printable = |character: char| format!(" {character}").escape_debug().count() == 2;
     let escaped = text.chars().map(|character| match character {
         '"' | '\'' if character != quote => character.to_string(),

@@ -10,8 +10,8 @@ use crate::jinja::arguments::invalid;
 
 /// The value that the template function `range` returns.
 ///
-/// Invariant: two ranges that yield the same numbers have identical fields. MiniJinja compares such
-/// objects by their text, so they would otherwise be unequal.
+/// Invariant: the fields are normalized, so two ranges that yield the same numbers have identical
+/// fields. Such ranges must be equal, and MiniJinja compares them by their printed form.
 #[derive(Debug)]
 struct PythonRange {
     start: isize,
@@ -49,8 +49,8 @@ pub(super) fn is_range(value: &Value) -> bool {
     value.downcast_object_ref::<PythonRange>().is_some()
 }
 
-/// Converts a range into a list, and leaves other values unchanged. MiniJinja accepts only a list
-/// in places where Python also accepts a range.
+/// Converts a template's `range(...)` value into a list, and leaves other values unchanged. Some
+/// operations that Python allows on a range, such as slicing, need a list in MiniJinja.
 pub(super) fn listed(value: &Value) -> Result<Value, Error> {
     Ok(if is_range(value) { value.try_iter()?.collect() } else { value.clone() })
 }

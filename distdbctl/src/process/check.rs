@@ -17,8 +17,9 @@ use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::term::helper_processes;
 use crate::term::output::StderrMessageStyle;
 
-/// A health check that runs as the child of a guard process. The guard kills the check and its
-/// descendants at the timeout, or at once if its own stdin is closed, as when this process dies.
+/// A health check in progress. It runs as the child of a helper process, the guard, which kills the
+/// check and its descendants at the timeout. The guard also kills them once its stdin is closed, so
+/// they don't outlive distdbctl.
 pub(crate) struct RunningCheck {
     guard: Child,
     kill_at: BootClockInstant,
@@ -58,8 +59,9 @@ impl RunningCheck {
     /// Waits until the check has ended. `Err` says why it has failed.
     pub(crate) fn outcome(mut self) -> Result<(), String> {
         let _instructions = self.guard.stdin.take();
-        // Take the health check's exit code from the report on the guard process's stdout. `wait`
-        // may fail, because the code that reaps orphans may already have reaped the guard.
+        // Wait for the guard, the helper process that runs the health check. Ignore errors: the
+        // code that reaps orphans may have reaped it first. The check's exit code is read from the
+        // guard's stdout, so it is not lost.
         let _ = self.guard.wait();
         let reports = self.guard.stdout.take().expect("it was piped");
         let mut lines = BufReader::new(reports).lines().map_while(Result::ok);

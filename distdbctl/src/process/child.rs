@@ -22,10 +22,10 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Warns if systemd expects `sd_notify` messages, because they don't work through distdbctl.
-/// systemd ignores those of the user's command, which is not the service's main process. With
-/// `NotifyAccess=all` it accepts them, but mistakes a restart of the command for the end of the
-/// service.
+/// Warns if systemd expects `sd_notify` messages from this service, because they don't work for a
+/// command that runs under distdbctl. By default, systemd accepts them only from the main process,
+/// which is distdbctl. With `NotifyAccess=all` it accepts the command's, but then mistakes a
+/// restart of the command for the end of the service.
 pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
     if env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty()) {
         output.note(
@@ -78,8 +78,8 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
     ["/bin/sh".into(), "-c".into(), line.into()]
 }
 
-/// Runs the hooks of `watch` and `render`, and the editor of `edit`, one run after the other.
-/// Processes that a run leaves behind keep running.
+/// Runs a user's commands, one at a time: those that `watch` and `render` run on a change, and the
+/// editor of `edit`. Background processes that a command leaves behind keep running.
 #[derive(Debug)]
 pub(crate) struct ChildCommandRunner<'a> {
     words: &'a [OsString],
@@ -101,9 +101,9 @@ impl<'a> ChildCommandRunner<'a> {
         let setup = ChildSetup::new(self.style);
         let mut hook = self.start(self.words, setup, variables, Stdio::piped())?;
         if let Some(mut stdin) = hook.take_stdin() {
-            // A command may close its stdin without reading the input, which is no failure. The
-            // write is not waited for, because a process that the command leaves behind may hold
-            // stdin open.
+            // Write the input on a detached thread. The write could block for ever if a background
+            // process inherits the command's stdin and never reads it. Write errors are ignored,
+            // because a command need not read its input.
             thread::spawn(move || stdin.write_all(&input));
         }
         Ok(hook.finish())

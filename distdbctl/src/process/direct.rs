@@ -43,8 +43,9 @@ impl DirectCommand {
         let run = run.map_err(|error| not_run(&words[0], &error))?;
         let progress = RunProgress::RunsUntil(BootClockInstant::now());
         let mut command = Self { run, progress, kind, signals, is_stop_requested: false, style };
-        // Forward the pending signals, even a Ctrl-C from the terminal. They may have arrived
-        // before the command's process existed, in which case it has missed them.
+        // Forward the signals that have arrived so far, because the command's process may not have
+        // existed yet to receive them. `None` makes this include a Ctrl-C, which the terminal
+        // normally delivers to the command itself.
         command.forward_signals(None);
         command.run.instruct(RunInstruction::Begin);
         command.poll();
@@ -76,14 +77,15 @@ impl DirectCommand {
             notices::print(notice, self.kind, &processes, self.style);
         });
         if !had_exited && self.command_exit().is_some() {
-            // The command has just ended, perhaps from a signal that this process has received too.
-            // Poll again, so that such a signal is handled before the caller sees the exit.
+            // The command has just ended, perhaps from a Ctrl-C that has also reached this process.
+            // Poll again to read that signal, so that the caller can tell a requested stop from the
+            // command's own exit.
             self.poll();
         }
     }
 
-    /// Blocks until a signal arrives, a child ends, a stop needs its next step, `fd` is readable,
-    /// or `until` is reached.
+    /// Blocks until a signal arrives, a child ends, `fd` is readable, or `until` is reached. While
+    /// the command is being stopped, it also wakes up for the next step, such as SIGKILL.
     pub(crate) fn wait(&mut self, fd: Option<BorrowedFd<'_>>, until: Option<Instant>) {
         let next_step_at = match self.progress {
             RunProgress::RunsUntil(at) => Some(Instant::now() + at.remaining()),
@@ -104,8 +106,8 @@ impl DirectCommand {
         });
     }
 
-    /// Waits until the command has ended and, during a stop, its descendants too. Returns the
-    /// command's exit code, or `None` at `deadline`.
+    /// Waits until the command has ended. If it is being stopped, also waits for its descendants.
+    /// Returns the command's exit code, or `None` if `deadline` comes first.
     pub(crate) fn wait_for_end(&mut self, deadline: Option<Instant>) -> Option<CliExitCode> {
         self.poll();
         loop {

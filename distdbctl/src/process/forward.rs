@@ -14,9 +14,12 @@ use crate::process::helper::descendants;
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
 
-/// The signals that are forwarded to the command's whole process group. If only a shell got one of
-/// them, its trap would not run until its child had ended. Other signals go to the command alone:
-/// they may tell a server to reload, but would kill its workers.
+/// The signals that are forwarded to the whole process group of the user's command. The command may
+/// be a shell script, and a shell runs its trap only after its current child has ended, so that
+/// child needs the signal too.
+///
+/// Other signals go to the command alone. SIGHUP, for example, may tell a server to reload, but
+/// would kill its workers.
 const FOR_GROUP: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
 
 /// A signal that is to be sent to a command, and perhaps to the command's process group.
@@ -29,18 +32,21 @@ pub(crate) struct ForwardedSignal {
 }
 
 impl ForwardedSignal {
-    /// Decides how to forward a signal that this process has received to the user's command.
-    /// Returns `None` if it is not forwarded, for example because the terminal has sent it to the
-    /// command too. `running` is the command's pid, or `None` if the signal may have arrived before
-    /// the command's process existed.
+    /// Decides how to forward a signal that distdbctl has received to the user's command. Returns
+    /// `None` if it is not forwarded, such as a Ctrl-C that the terminal has also sent to the
+    /// command.
+    ///
+    /// `running` is the command's pid. Pass `None` if the signal may have arrived before that
+    /// process existed, so that even a Ctrl-C is forwarded.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         // On a hangup, the terminal sends SIGHUP only to the session leader. If that is this
         // process, the command has not received the signal, so it must be forwarded.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let shares_our_group = running.is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()));
-        // Don't forward a terminal's resize: a command outside this process group has no use for
-        // the window's size, and Apache stops on SIGWINCH.
+        // Never forward the terminal's SIGWINCH (window resized). A command in our process group
+        // gets it from the terminal. Any other command has no use for it, and Apache would even
+        // shut down.
         let is_resize = signal == Signal::SIGWINCH;
         let is_left_to_terminal = shares_our_group && !is_only_ours || is_resize;
         if signal == Signal::SIGCHLD || is_from_terminal && is_left_to_terminal {
@@ -97,9 +103,9 @@ impl ForwardedSignal {
         }
         let group = getpgid(Some(command));
         if group == Ok(command) {
-            // Look for members of the command's process group among all descendants of this
-            // process. A member whose parent has died was adopted by this process, and so no longer
-            // descends from the command.
+            // The command leads its own process group. Search for the members among all descendants
+            // of this process, not just the command's. If a member's parent has died, this process
+            // has adopted it.
             let mut members = descendants::of(getpid());
             members.retain(|pid| getpgid(Some(*pid)) == group);
             return members;

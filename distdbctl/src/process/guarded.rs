@@ -59,7 +59,8 @@ pub(crate) fn guard_was_killed() -> CliError {
 }
 
 /// One execution of a user's command under a guard: a helper process that is the command's parent.
-/// The guard ends the command if this process dies, or holds a lease and does not renew it in time.
+/// The guard ends the command if distdbctl dies. If the command runs under a lease, the guard also
+/// ends it when the lease is not renewed in time.
 pub(crate) struct GuardedCommand {
     guard: Child,
     instructions: PipeWriter,
@@ -73,9 +74,9 @@ pub(crate) struct GuardedCommand {
     /// When the command must be stopped and killed unless its lease is renewed, as last sent to the
     /// guard process.
     deadlines: KillDeadlines,
-    /// The descendants of this process that don't belong to the command, and must not be killed. An
-    /// example is the logger of `2> >(logger)`: a process keeps its children when it executes this
-    /// program.
+    /// The descendants that distdbctl already had before it started the user's command. They must
+    /// not be killed with the command. For example, `distdbctl ... 2> >(logger)` makes `logger` a
+    /// child of distdbctl.
     bystanders: Vec<Pid>,
     /// The command's exit code, if the command has ended while some of its descendants were still
     /// running.
@@ -155,9 +156,9 @@ impl GuardedCommand {
             (Some(_), ..) if had_ended => {}
             (Some(end), ..) => self.on_ended(end),
             (None, None, Some(_)) => self.instruct(&RunInstruction::Begin),
-            // The guard process has not reported the command's pid yet, so resume it in case it is
-            // suspended. A Ctrl-Z can hit it just as it leaves this process group, and the shell's
-            // SIGCONT to the group then misses it.
+            // The guard (the helper process that starts the command) has not reported the command's
+            // pid yet. It may be suspended, so resume it. That happens if Ctrl-Z hits it just
+            // before it leaves our process group: the shell's `fg` resumes only that group.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (None, Some(_), _) => {}
         }
@@ -189,12 +190,12 @@ impl GuardedCommand {
         self.end.is_none().then(|| self.reports.as_fd())
     }
 
-    /// If the command has ended, tells the guard process to deal with the processes that it left
-    /// behind.
+    /// If the user's command has ended, lets its supervising guard process go on to clean up the
+    /// command's leftover processes.
     ///
-    /// Call this after each [`Self::poll`] that has forwarded all pending signals. The guard needs
-    /// those signals first, because it treats the remaining processes differently if a signal asked
-    /// the command to stop.
+    /// Call this after each [`Self::poll`] that has forwarded all pending signals. The guard must
+    /// get those first: it cleans up differently after a requested stop than after the command's
+    /// own exit.
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
@@ -233,8 +234,9 @@ impl GuardedCommand {
     /// command's process existed.
     fn on_signal(&mut self, received: ReceivedSignal, running: Option<Pid>) {
         if received.signal == Signal::SIGCHLD {
-            // Let `Child` save the guard process's exit status first. The next call reaps adopted
-            // orphans, but would reap the guard too and discard its status.
+            // Reap the guard process through `Child` first, which saves its exit status.
+            // `reap_children_of_this_thread` is meant for adopted orphans, but would also reap the
+            // guard and lose that status.
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
@@ -299,9 +301,9 @@ impl GuardedCommand {
             return RunEnd::Late;
         }
         match (self.command, status) {
-            // The guard process reported no pid, so it failed to start the command: pass on its
-            // exit code. A guard that died of SIGKILL is excluded, because it may have started the
-            // command without reporting it.
+            // The guard (the helper process that starts the command) has exited without reporting
+            // the command's pid. So the start has failed: pass on the guard's exit code. This does
+            // not hold after SIGKILL, which may have hit between the start and the report.
             (None, Ok(status)) if status.signal() != Some(Signal::SIGKILL as i32) => {
                 RunEnd::Exited(CliExitCode::of_child(status))
             }

@@ -40,8 +40,8 @@ const DRY_RUN: &str = "__dry_run";
 
 const LISTEN_PID: &str = "LISTEN_PID";
 
-/// The kernel limits the total size of a command's arguments and environment. The check of that
-/// limit keeps this many bytes free, for what a wrapper program adds.
+/// The safety margin when testing whether a command's arguments and environment fit the kernel's
+/// size limit. It leaves room for what a wrapper program adds.
 const SPARE_BYTES: usize = 2_048;
 
 /// How the process of a command is set up before the command is executed.
@@ -52,8 +52,9 @@ pub(crate) struct ChildSetup {
     blocked_signals: SignalsBlockedByUs,
     /// Whether the command inherits the file descriptors above 2 that distdbctl's caller left open.
     gets_descriptors: bool,
-    /// Whether `LISTEN_PID` named distdbctl, and must be changed to the command's pid. A server
-    /// takes the sockets of systemd's socket activation only if that variable has its own pid.
+    /// Whether systemd has passed sockets to distdbctl (socket activation) that the command is to
+    /// take over. `LISTEN_PID` must then be changed to the command's pid, because a server ignores
+    /// the sockets otherwise.
     gets_listen_pid: bool,
     /// How to format the error message on stderr if the user's command can't be executed.
     style: StderrMessageStyle,
@@ -112,8 +113,9 @@ pub(crate) struct ChildLaunchSpec {
     /// The signal that the kernel sends the user's command when its parent dies
     /// (`PR_SET_PDEATHSIG`).
     on_orphaned: i32,
-    /// The file descriptor of a pipe that delays the start: the user's command is executed only
-    /// once the parent has closed its end, [`LaunchedChild::gate`].
+    /// The reading end of a pipe that delays the start. The child waits for end of file on it
+    /// before it executes the user's command. The parent holds the writing end,
+    /// [`LaunchedChild::gate`]. `None` means no delay.
     gate: Option<i32>,
     setup: ChildSetup,
 }
@@ -123,10 +125,11 @@ pub(crate) struct ChildLaunchSpec {
 pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
-    /// A pipe that delays the start of a command that shares distdbctl's process group. The child
-    /// keeps its signals blocked, and executes the command only once this is dropped. Until then, a
-    /// Ctrl-C can be forwarded without being delivered twice: if the child has received it too, the
-    /// two pending signals merge into one.
+    /// Dropping this pipe lets the child execute the user's command. Until then, the child waits
+    /// with its signals blocked. It is `Some` only if the child shares distdbctl's process group.
+    ///
+    /// The delay makes it safe to forward a Ctrl-C that the child may or may not have received
+    /// itself. Two pending SIGINTs merge, so the command gets exactly one.
     pub(crate) gate: Option<PipeWriter>,
 }
 
@@ -158,9 +161,10 @@ impl ChildLaunchSpec {
         let mut command = Command::new(program);
         command.args(arguments);
         if self.setup.gets_listen_pid {
-            // Hand systemd's socket activation over to the command, which keeps this pid. Remove
-            // `LISTEN_PIDFDID`, which newer systemd versions set too, because it identifies
-            // distdbctl.
+            // Hand the sockets of systemd's socket activation over to the user's command.
+            // `LISTEN_PID` must hold its pid, which is ours, because `exec` keeps the pid. Newer
+            // systemd versions also set `LISTEN_PIDFDID`, which identifies distdbctl, so remove
+            // that.
             command.env(LISTEN_PID, getpid().to_string()).env_remove("LISTEN_PIDFDID");
         }
         let error = match self.prepare() {
@@ -176,7 +180,8 @@ impl ChildLaunchSpec {
             take_over(gate, OpenOptions::new().read(true))?.read_to_end(&mut Vec::new())?;
         }
         if getppid() != Pid::from_raw(self.parent) {
-            // The parent died before the death signal was set.
+            // The parent died before `set_pdeathsig` took effect, so the kernel will send no signal
+            // for its death. Don't start the command.
             return Err(Errno::ESRCH.into());
         }
         if !self.setup.gets_descriptors {

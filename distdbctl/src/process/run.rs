@@ -39,7 +39,8 @@ pub(crate) struct UserCommand<'a> {
 }
 
 impl<'a> UserCommand<'a> {
-    /// The command of `lock`, `once` or `queue take`.
+    /// Wraps the user's command of `lock`, `once` or `queue take`. Such a job is stopped with the
+    /// default signal, SIGTERM.
     pub(crate) fn job(words: &'a [OsString]) -> Self {
         Self { words, kind: CommandKind::Job, stop_signal: None }
     }
@@ -56,8 +57,9 @@ pub(crate) struct RunSettings {
     pub(crate) setup: ChildSetup,
 }
 
-/// An instruction from `distdbctl` to the parent of a user's command. If that parent is a guard
-/// process, it reads each instruction as a line of JSON.
+/// An instruction from `distdbctl` to the code that supervises a user's command. That code runs
+/// either in `distdbctl` itself, or in a separate guard process, which gets each instruction as a
+/// line of JSON.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RunInstruction {
@@ -70,14 +72,16 @@ pub(crate) enum RunInstruction {
     UserStop(UserStopRequest),
     /// Begin to stop the command, and at this time kill whatever is left of it and its descendants.
     StopBy(BootClockInstant),
-    /// `distdbctl` knows that the command has ended, and has forwarded every signal that it had
-    /// received by then. If none of those asked for a stop, the command has ended by itself.
+    /// `distdbctl` has seen the command's exit, and has passed on all signals that it had received
+    /// by then. Only now can the supervisor tell whether the command was asked to stop, or has
+    /// ended by itself.
     CommandEndSeen,
     /// Terminate the processes that the command left behind, even if its [`CommandKind`] lets them
     /// stay.
     EndLeftovers,
-    /// Let the waiting child process execute the command, by closing [`LaunchedChild::gate`]. This
-    /// is sent once the signals that arrived before that process existed have been forwarded to it.
+    /// Let the child process, which waits after its creation, execute the user's command. This
+    /// closes [`LaunchedChild::gate`]. `distdbctl` sends it after forwarding the signals that
+    /// arrived before the child existed.
     Begin,
 }
 
@@ -111,7 +115,8 @@ pub(crate) enum RunProgress {
     Over(CliExitCode),
 }
 
-/// A command that this process has started, with the command's descendants.
+/// One execution of a user's command, as its parent process sees it. It tracks the command and its
+/// descendants, signals them, and reaps them.
 pub(crate) struct CommandRun {
     command: LaunchedChild,
     kind: CommandKind,
@@ -128,7 +133,8 @@ pub(crate) struct CommandRun {
 }
 
 impl CommandRun {
-    /// Starts the command `words`, whose variables `configure` may set. Call it on the main thread.
+    /// Starts the command `words`. `configure` may set its environment and stdin. Call this on the
+    /// main thread: the kernel signals the command when the thread that spawned it ends.
     pub(crate) fn start(
         settings: RunSettings,
         words: &[OsString],
@@ -198,8 +204,9 @@ impl CommandRun {
     pub(crate) fn advance(&mut self, mut notify: impl FnMut(StopNotice, String)) -> RunProgress {
         loop {
             let had_ended = self.exit.is_some();
-            // Check the lease's deadline before reaping. A command that has ended only after that
-            // deadline must be reported as having outlived its lease.
+            // Run `take_steps`, which checks the lease's deadline, before reaping the command. In
+            // the other order, a command that ended after the deadline would look as if it had
+            // ended in time.
             let wake_at = if self.is_over { None } else { self.take_steps(&mut notify) };
             if self.may_begin && !self.policy.is_late() {
                 self.command.gate = None;
@@ -223,9 +230,11 @@ impl CommandRun {
         descendants::kill_except(&self.bystanders);
     }
 
-    /// Prepares to stop a hook, such as the reload command of `render`. Processes that are orphaned
-    /// from now on are adopted, and are stopped with the hook. Daemons that the hook has detached
-    /// earlier are spared, even if this is process 1 and has already adopted them.
+    /// Prepares to stop a hook, such as the reload command of `render`. This process becomes a
+    /// subreaper, so that it can also stop the hook's children if they are orphaned from now on.
+    ///
+    /// Daemons that the hook has detached earlier must keep running. As PID 1, this process has
+    /// already adopted those, so they are added to `bystanders`, which are never killed.
     fn adopt_only_new_orphans(&mut self) {
         let run = descendants::except(&self.bystanders).into_iter();
         let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
@@ -258,8 +267,8 @@ impl CommandRun {
                 }
                 StopStep::Notify(notice) => self.report(notice, notify),
                 StopStep::Kill(reason) => {
-                    // Tell the user once which processes are killed, except at the lease's
-                    // deadline. Then the kill is urgent, and looking up their names would delay it.
+                    // Tell the user once which processes are killed. Skip that if the lease is
+                    // expiring: the kill is urgent then, and looking up the names would delay it.
                     if reason != KillReason::LeaseDeadline && !self.has_reported_kill {
                         self.has_reported_kill = true;
                         self.report(StopNotice::Killed(reason), notify);
@@ -272,9 +281,9 @@ impl CommandRun {
         }
     }
 
-    /// Sends SIGKILL to the command and its descendants. While the command itself is alive, as it
-    /// may be under sudo, returns when to try again. Once it has ended, returns `None`, even if
-    /// some descendants survive.
+    /// Sends SIGKILL to the command and its descendants. Returns when to try again if the command
+    /// has not ended yet, for example because it runs under sudo and can't be signalled. Returns
+    /// `None` once it has ended, even if some descendants survive.
     fn kill_at_deadline(&self) -> Option<BootClockInstant> {
         if self.exit.is_some() {
             self.kill();
@@ -302,7 +311,8 @@ impl CommandRun {
         }
     }
 
-    /// Reaps all children that have ended, and notes the command's end. Returns whether any had.
+    /// Reaps all child processes that have ended. If the user's command is among them, records its
+    /// exit code. Returns whether any child was reaped.
     fn reap(&mut self) -> bool {
         let mut has_reaped = false;
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {

@@ -22,9 +22,11 @@ use crate::term::exit::CliExitCode;
 /// distdbctl, such as SIGTERM.
 const ALWAYS_CAUGHT: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
 
-/// The named signals that are caught only to be forwarded to a user's command. The job control
-/// signals are omitted, because they must stop this process together with the command. SIGPIPE and
-/// faults such as SIGSEGV are omitted, because they concern this process alone.
+/// The signals that distdbctl catches only to forward them to a user's command, besides the
+/// real-time signals.
+///
+/// Job control signals such as SIGTSTP are not listed, because they must suspend distdbctl too.
+/// Neither are SIGPIPE and faults such as SIGSEGV, which concern distdbctl alone.
 const CAUGHT_FOR_COMMAND: &[Signal] = &[
     Signal::SIGABRT,
     Signal::SIGALRM,
@@ -39,9 +41,9 @@ const CAUGHT_FOR_COMMAND: &[Signal] = &[
     Signal::SIGXFSZ,
 ];
 
-/// The signals that a terminal generates. One of these is taken to come from the terminal if its
-/// sender is the kernel. The sender alone is not enough, because the kernel also sends signals such
-/// as SIGALRM for a timer.
+/// The signals that a terminal can generate. A signal counts as coming from the terminal if it is
+/// in this list and the kernel has sent it. The list is needed because the kernel also sends
+/// others, such as SIGALRM.
 const TERMINAL_SIGNALS: &[Signal] =
     &[Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGWINCH];
 
@@ -52,14 +54,16 @@ static SIGNALS: OnceLock<UnixSignalReader> = OnceLock::new();
 static INHERITED: LazyLock<SigSet> =
     LazyLock::new(|| SigSet::thread_get_mask().unwrap_or_else(|_| SigSet::empty()));
 
-/// Whether the real-time signals are caught, to be forwarded to a user's command. They are not
-/// caught if distdbctl's caller has blocked any of them. The command must inherit the caller's
-/// signal mask, and the crate `nix` can block and unblock these signals only all together.
+/// Whether distdbctl catches the real-time signals, to forward them to a user's command. Catching
+/// means blocking them here, and unblocking them again for the command.
+///
+/// It is `false` if distdbctl was started with any of them blocked. Those must stay blocked for the
+/// command, but the crate `nix` can only unblock all real-time signals at once.
 static CATCHES_REAL_TIME: OnceLock<bool> = OnceLock::new();
 
-/// Whether this process had a controlling terminal when `elect` or a queue worker called
-/// [`become_standby`]. It is used to tell a SIGHUP for a closed terminal from a request to reload.
-/// Unset in other commands.
+/// Whether this process had a controlling terminal when it called [`become_standby`], as only
+/// `elect` and queue workers do. If that terminal is gone when a SIGHUP arrives, the signal means a
+/// hangup rather than a request to reload.
 static STANDBY_HAD_TERMINAL: OnceLock<bool> = OnceLock::new();
 
 /// Reads the signals that have arrived.
@@ -78,15 +82,16 @@ pub(crate) struct UnixSignalReader {
 struct SeenSignals {
     /// The terminating signals, each once, in the order of their arrival.
     ending: Vec<Signal>,
-    /// The first terminating signal that came from the terminal, as for Ctrl-C. At its exit,
-    /// distdbctl raises this signal again, so that the calling shell sees it.
+    /// The first terminating signal that came from the terminal, such as SIGINT for Ctrl-C.
+    /// distdbctl raises it again when it exits, so that a calling shell script is interrupted too.
     from_terminal: Option<Signal>,
-    /// Whether a SIGHUP that requests a reload has arrived, and was not handled yet. `None` unless
-    /// [`UnixSignalReader::keep_hangups`] has turned on reloading by SIGHUP.
+    /// `Some(true)` while a SIGHUP waits to be handled as a request to reload, and else
+    /// `Some(false)`. `None` if this process does not reload on SIGHUP, because it has not called
+    /// [`UnixSignalReader::keep_hangups`].
     hangup: Option<bool>,
-    /// Whether this process had a controlling terminal when [`UnixSignalReader::keep_hangups`] was
-    /// called. If that terminal is gone, a SIGHUP from the shell is a hangup, not a request to
-    /// reload.
+    /// Whether this process had a controlling terminal when it turned on reloading by SIGHUP
+    /// ([`UnixSignalReader::keep_hangups`]). If that terminal has gone since, a SIGHUP from the
+    /// shell means "terminate" rather than "reload".
     had_terminal: bool,
 }
 
@@ -135,18 +140,20 @@ impl UnixSignalReader {
     /// Starts catching the terminating signals, SIGUSR1, SIGUSR2 and SIGCHLD. Call it before
     /// spawning any thread.
     pub(crate) fn catch() -> Result<&'static Self, CliError> {
-        // If the caller ignores SIGCHLD, this process inherits that, and the kernel discards its
-        // children's exit codes. Installing any handler prevents this. As with flock(1), commands
-        // then start with the default action.
+        // Install a dummy handler for SIGCHLD, in case distdbctl was started with that signal
+        // ignored. The kernel would then discard the exit codes of our children. As a side effect,
+        // commands start with the default action for SIGCHLD, as they do under flock(1).
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
             CliError::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
-        // Remember which signals distdbctl's caller has ignored or blocked, so that they don't
-        // terminate this process. The signalfd delivers even an ignored signal once it is blocked.
+        // Remember which signals were ignored or blocked when distdbctl was started, as SIGHUP is
+        // under nohup(1). They must not terminate distdbctl, but the signalfd below delivers them
+        // like any other.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        // Let the signalfd also cover the signals that are caught only later, for a user's command.
-        // That has no effect yet, because a signalfd receives a signal only while it is blocked.
+        // Register with the signalfd also the signals that may later be forwarded to a user's
+        // command. A signalfd receives only blocked signals, so these keep their normal effect
+        // until `catch_for_command` blocks them.
         let readable = with_real_time(always_caught().chain(CAUGHT_FOR_COMMAND.iter().copied()));
         let blocked = SigSet::from_iter(always_caught()).thread_block();
         let fd = blocked.and_then(|()| SignalFd::with_flags(&readable, flags));
@@ -183,9 +190,9 @@ impl UnixSignalReader {
         self.seen().ending.first().copied()
     }
 
-    /// From now on, treats SIGHUP from a process as a request to reread a file: it neither
-    /// terminates nor is forwarded. The exception is a SIGHUP that the shell sends because the
-    /// terminal is gone.
+    /// From now on, treats a SIGHUP that a process sends as a request to reload. It neither
+    /// terminates distdbctl nor is forwarded to the user's command. A real hangup still terminates
+    /// distdbctl, even if the shell relays it after its terminal has closed.
     pub(crate) fn keep_hangups(&self) {
         let mut seen = self.seen();
         seen.hangup.get_or_insert(false);
@@ -297,18 +304,19 @@ impl ProcessTermination {
     }
 }
 
-/// The last step of `main`, after everything is released: dies of a signal that was deferred, or
-/// else returns `exit`.
+/// The last step of `main`, after all cleanup. Kills this process with a signal that it has caught
+/// earlier, if the calling shell must see that signal. Otherwise returns `exit`.
 ///
-/// After Ctrl-C, a shell continues its script unless its child dies of the signal. So, like
-/// flock(1), distdbctl dies of a signal from the terminal, however the command handled it. A signal
-/// from a process is left to the command, whose exit code is passed on. The exception is a SIGINT
-/// that killed the command: distdbctl dies of it too, because the calling script may also have
-/// received it.
+/// A shell aborts its script after Ctrl-C only if its child dies of the signal. So, like flock(1),
+/// distdbctl dies of any terminating signal from the terminal, however the user's command handled
+/// it.
+///
+/// After a signal from another process, the command's exit code is passed on instead. The exception
+/// is a SIGINT that killed the command, because the calling script may have received it too.
 pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let Some(signals) = SIGNALS.get() else { return exit };
-    // Look for a SIGINT that arrived after the command had ended. It was never forwarded, so
-    // distdbctl must die of it itself.
+    // Look for a SIGINT that arrived too late to be forwarded to the user's command. Nothing has
+    // acted on it, so distdbctl itself must die of it.
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|received| received.is_ending && received.signal == Signal::SIGINT);
     let seen = signals.seen();

@@ -18,9 +18,9 @@ pub(crate) fn exists() -> bool {
         || [io::stdin().as_fd(), io::stderr().as_fd()].iter().any(|fd| tcgetpgrp(fd).is_ok())
 }
 
-/// Makes this process group the terminal's foreground group again, if the current one is dead. A
-/// killed command with its own job control, such as a shell, can't hand the terminal back, and a
-/// calling script could then no longer read from it.
+/// Takes the terminal back if its foreground process group is dead. A command such as an
+/// interactive shell makes its own group the foreground one, and can't undo that if it is killed.
+/// The script that called distdbctl could then no longer read from the terminal.
 pub(crate) fn reclaim() {
     let Ok(terminal) = open() else { return };
     if tcgetpgrp(&terminal).is_ok_and(|group| killpg(group, None) == Err(Errno::ESRCH)) {

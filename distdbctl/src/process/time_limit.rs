@@ -15,10 +15,11 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 /// disk or belongs to another user.
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
-/// The exit code of a hook that has timed out, as with timeout(1).
+/// The exit code for a check or reload command of `render` that has timed out. timeout(1) uses the
+/// same.
 const TIMED_OUT: i32 = 124;
 
-/// The time limit of one run of a hook.
+/// The time limit for one run of the `--check` or `--reload` command of `render`.
 #[derive(Debug)]
 pub(crate) struct CommandTimeLimit {
     /// The hook's name in messages, such as "the reload".

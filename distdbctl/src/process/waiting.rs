@@ -25,7 +25,8 @@ pub(crate) fn until_readable_by<'a>(
     let _ = poll(&mut watched, poll_timeout(deadline));
 }
 
-/// Waits as [`until_readable_by`] does, but fails once the reader of stdout is gone.
+/// Waits until one of `fds` is readable or `deadline` is reached, like [`until_readable_by`]. Fails
+/// if stdout is a pipe whose reader has exited, as in `distdbctl ... | head`.
 pub(crate) fn for_reader(
     fds: &[BorrowedFd<'_>],
     deadline: Option<Instant>,

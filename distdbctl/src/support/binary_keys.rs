@@ -76,8 +76,9 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     scan
 }
 
-/// Builds a request that counts the keys in `span`, to learn whether it has binary keys. A stale
-/// read is recent enough, because the same node has just answered the command's main read.
+/// Builds a request that only counts the keys in the range `span`. Its reply also says how many
+/// binary (non-text) keys were omitted. A stale read suffices, because the same node has just
+/// answered the read that this one supplements.
 fn count_request(span: Span, at: Option<Moment>) -> Request {
     let mut scan = scan(span, at);
     scan.count_only = true;
@@ -85,7 +86,8 @@ fn count_request(span: Span, at: Option<Moment>) -> Request {
     Request::Scan(scan)
 }
 
-/// Whether any binary key has `prefix`. A daemon that does not understand the request has none.
+/// Whether any binary (non-text) key has `prefix`. Returns `false` if the node refuses the request
+/// as unsupported, because it then stores no such keys.
 pub(crate) fn has_any(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -115,9 +117,9 @@ pub(crate) fn pages(
     })
 }
 
-/// Prints a note with the number of binary (non-text) keys that a read of `span` has left out. If
-/// the command has read at several `moments`, the highest number is shown. The note is optional, so
-/// this neither retries nor fails.
+/// Tells the user how many binary (non-text) keys a read of the key range `span` has left out.
+/// `moments` are the revisions or times that were read, with `None` for now; the highest count
+/// among them is shown. Errors are ignored, because the note is optional.
 pub(crate) fn note_omitted(
     client: &mut CliNodeClient,
     span: &Span,

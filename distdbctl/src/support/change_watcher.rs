@@ -33,7 +33,8 @@ pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
 /// starve the caller.
 const EVENTS_MAX: usize = 1_024;
 
-/// The request id of a `progress` request. The watches use the ids below it.
+/// The id of the `progress` request, which asks the node what revision the watches have reached.
+/// The watches on the same connection have lower request ids, so it can't collide with them.
 const PROGRESS_ID: u64 = SELECTIONS_MAX as u64;
 
 /// The reason why [`KeyChangeWatcher::wait`] returned.
@@ -48,20 +49,20 @@ pub(crate) enum ChangeWaitOutcome {
 pub(crate) struct KeyChangeWatcher {
     pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
-    /// Whether the node is expected to send no progress notifications, as when it has no majority.
-    /// Silence is then not treated as a failure.
+    /// Whether it is normal that the node sends no periodic progress notifications on the watch,
+    /// for example while it has no majority. If `false`, their absence is reported as an outage.
     pub(crate) expects_silence: bool,
     watches: Watches,
     /// Whether all watches have started since the last outage.
     has_begun: bool,
-    /// Whether a watch delivered changes while [`Self::progress`] waited for its reply. The next
-    /// wait for a change then returns at once.
+    /// Whether key changes arrived during [`Self::progress`], which does not report them itself.
+    /// The next wait for a change then returns at once, so that they are not missed.
     has_unreported_changes: bool,
 }
 
 impl KeyChangeWatcher {
-    /// Connects to the node. Fails if there is no daemon, because the node's name is probably
-    /// wrong. Later outages are waited out.
+    /// Creates a watcher of `selections`, and connects to the node. If no daemon is running, this
+    /// fails at once, because the node's name is probably wrong. Later outages are retried instead.
     pub(crate) fn new(globals: &GlobalFlags, selections: Vec<Selection>) -> Result<Self, CliError> {
         let mut client = CliNodeClient::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
@@ -76,10 +77,11 @@ impl KeyChangeWatcher {
         })
     }
 
-    /// Like [`Self::new`], for a caller that does not tell the user about outages. Such a caller
-    /// needs the node's periodic progress notifications only to detect when to switch to another
-    /// node. If the client knows no other node, they are turned off, so an idle key causes no
-    /// traffic.
+    /// Creates a watcher like [`Self::new`], for a caller that does not report outages to the user.
+    ///
+    /// Such a caller needs the node's periodic progress notifications only to notice a dead node
+    /// and fail over. So if there is no other node to fail over to, they are turned off, and an
+    /// idle watch causes no traffic.
     pub(crate) fn without_outage_reports(
         globals: &GlobalFlags,
         selection: Selection,
@@ -104,8 +106,7 @@ impl KeyChangeWatcher {
     }
 
     /// Waits for a change of a watched key, for a terminating signal, or for the deadline `until`.
-    /// If the caller handles SIGHUP as a request to reload, a pending SIGHUP ends the wait with the
-    /// same outcome as the deadline.
+    /// A SIGHUP that requests a reload also ends the wait. It returns `Due`, as the deadline does.
     pub(crate) fn wait(
         &mut self,
         until: Option<Instant>,
@@ -150,7 +151,9 @@ impl KeyChangeWatcher {
         self.wait_silently_until(None, &mut |_| {}).map(drop)
     }
 
-    /// Like [`Self::wait_silently`], with an optional deadline. Returns whether there was a change.
+    /// Waits until a watched key changes (`true`) or `until` is reached (`false`), and passes each
+    /// watch event to `observe`. Like [`Self::wait_silently`], it neither reports outages nor
+    /// handles signals.
     pub(crate) fn wait_silently_until(
         &mut self,
         until: Option<Instant>,
@@ -254,16 +257,17 @@ impl KeyChangeWatcher {
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
-                // Ignore silence while the watches start, which has a timeout of its own.
+                // `Silent` means that the node has sent nothing for a while. That is no error if it
+                // is expected, or while the watches are starting, which has its own timeout.
                 Ok(Some(Event::Silent)) if !self.has_begun || self.expects_silence => {}
                 Ok(Some(Event::Silent)) => {
                     let message =
                         "the node is not responding; it may be partitioned from the cluster";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
-                // If the node ends a running watch, return an error that is retried, because the
-                // cause may just be a change of the keys' consistency mode. If the cause is
-                // permanent, the node refuses the next watch.
+                // The node has ended a running watch, perhaps just because the keys' consistency
+                // mode has changed. Report that as `ShuttingDown`, which makes the caller restart
+                // the watches. If the cause is permanent, the restart fails with the real error.
                 Err(error) if self.has_begun => {
                     return Err(Failure::new(ErrorCode::ShuttingDown, error.message).into());
                 }

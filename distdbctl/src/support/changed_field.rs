@@ -31,12 +31,13 @@ pub(crate) struct IfExistsFlag {
     pub(crate) if_exists: bool,
 }
 
-/// The answer of `--if-exists` if there is nothing to do.
+/// The JSON output of a command with `--if-exists` that had nothing to do, for example because its
+/// target does not exist.
 #[derive(Serialize)]
 struct IfExistsNoOpAnswer {
     changed: bool,
-    /// For the promotion of a cluster member, whether that member exists; otherwise `None`. It
-    /// tells "already a voter" from "no such member", both of which change nothing.
+    /// Set only for `member promote`: `true` if the member is already a voter, and `false` if there
+    /// is no such member.
     #[serde(skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
 }
@@ -66,10 +67,11 @@ pub(crate) fn excuse(
 /// parsed.
 pub(crate) type ReplyChangedPredicate = Box<dyn Fn(&[u8]) -> Option<bool>>;
 
-/// Prepares the output field `changed` of an administrative command. Call this before sending
-/// `request`: it reads the settings that `request` may change. Returns a function that tells from
-/// the reply whether they have changed. Returns `None` if the reply needs no added field, or the
-/// read fails.
+/// Prepares the JSON field `changed`, which says whether an administrative command had any effect.
+/// Returns a function that computes the field from the reply to `request`.
+///
+/// Call this before sending `request`, because it reads the old state for comparison. Returns
+/// `None` if that read fails, or if this kind of request needs no such field.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
 pub(crate) fn judge(
     client: &mut CliNodeClient,
@@ -128,8 +130,8 @@ pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
-    /// Whether to print an object with only the field `changed` if the answer prints no JSON object
-    /// itself. If `false`, such an output stays empty, as in earlier releases.
+    /// What to print if the wrapped answer has no JSON output of its own: only `{"changed": ...}`
+    /// if `true`, and nothing if `false`.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }

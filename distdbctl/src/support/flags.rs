@@ -41,7 +41,8 @@ pub(crate) struct ValueSourceArgs {
     /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
-    /// Whether `-` is a literal value rather than stdin: after `--`, and in a batch.
+    /// Whether a value of `-` means the text "-" instead of "read stdin". That is so after `--` on
+    /// the command line, and for the commands in a batch.
     #[arg(skip)]
     pub(crate) is_literal: bool,
 }
@@ -137,7 +138,7 @@ impl RevisionOrTime {
         }
     }
 
-    /// Prints the warnings about how the operand was written, and returns its moment.
+    /// Returns the revision or time, after printing any warnings about how the user wrote it.
     pub(crate) fn warned(&self, output: &CliOutputStreams) -> Moment {
         for warning in &self.warnings {
             output.note(&format!("warning: {warning}"));
@@ -158,8 +159,8 @@ pub(crate) fn conditions(guard: &ConditionFlags) -> Conditions {
     Conditions { if_revision, fence, ..Conditions::default() }
 }
 
-/// Refuses an `--acks` that a write through Raft can't honor, since that always waits for a
-/// majority.
+/// Refuses `--acks all`, or a number above 1, for a write that goes through Raft
+/// (`takes_consensus`). Such a write always waits for exactly a majority.
 pub(crate) fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), CliError> {
     match acks {
         Acks::Nodes(1) | Acks::Majority => Ok(()),

@@ -37,8 +37,8 @@ use crate::term::output::CliOutputStreams;
 /// regained it.
 const OFFLINE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The delay before the keys are updated again, if some changes could not be applied because one
-/// watch had not reached their revision yet.
+/// The pause before trying again to apply buffered watch events to the local copy of the keys. An
+/// event has to wait until all watches have reached its revision.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// A copy of the keys that a command last read, and the watches that keep it up to date.
@@ -47,8 +47,9 @@ pub(crate) struct KeyFollower {
     watched: Vec<Selection>,
     /// Whether access rules may hide keys from this user.
     is_limited: bool,
-    /// Whether a watch would end if the user lost the permission to read any of the cached keys. If
-    /// not, watch events are not enough to keep the cache correct, and the keys are read again.
+    /// Whether the watches would reveal it if the user lost the permission to read any cached key.
+    /// If `false`, changes could be hidden silently, so the keys are always read from the node
+    /// instead of the cache.
     notices_denials: bool,
     log: ChangeLog,
     /// The local copy of the keys that the command read last; `None` before its first read.
@@ -57,8 +58,9 @@ pub(crate) struct KeyFollower {
     /// When to check again whether the node has contact with a majority. It is set only while the
     /// node has none, and stale reads are used instead.
     offline_until: Option<Instant>,
-    /// When to try again to apply the changes whose revision some watch had not reached yet. This
-    /// needs a timer, because that watch may catch up without delivering an event.
+    /// When to try again to apply buffered watch events to the local copy of the keys. An event has
+    /// to wait until all watches have reached its revision. A timer is needed, because a lagging
+    /// watch may catch up without delivering anything.
     catch_up_at: Option<Instant>,
 }
 
@@ -106,9 +108,9 @@ impl KeyFollower {
         if has_looked && self.has_majority_again() {
             return Ok(ChangeWaitOutcome::Changed);
         }
-        // While the node has no majority, report the outage even if a key has changed. Keys can
-        // still change locally during an outage, and frequent changes would otherwise keep the
-        // outage from ever timing out.
+        // While the node has no majority, report the outage after each change too, not only after
+        // each periodic check. Keys can still change on this node, and frequent changes would keep
+        // that check from running. The outage would then never time out.
         let has_changed = outcome == ChangeWaitOutcome::Changed && self.offline_until.is_some();
         if !has_looked && !has_changed {
             return Ok(outcome);
@@ -169,8 +171,8 @@ impl KeyFollower {
         self.is_limited = snapshot.is_limited();
         self.notices_denials = snapshot.can_watch_permissions();
         let mut copy = snapshot.into_copy();
-        // A snapshot has no revision if it has read no key in raft mode. Keep the previous revision
-        // then, so that a later read can't return older values than were already seen.
+        // If no key in raft mode was read this time, the new copy has no revision. Keep the
+        // previous copy's: it is the lower bound that keeps later reads from going back in time.
         copy.revision = copy.revision.or(self.copy.as_ref().and_then(|previous| previous.revision));
         self.log.on_read(copy.revision);
         self.copy = Some(Arc::new(copy));
@@ -205,16 +207,17 @@ impl KeyFollower {
         let Some(revision) = copy.revision else { return by_read };
         let Some(progress) = self.progress() else { return by_read };
         self.set_offline(may_be_stale && !progress.fresh);
-        // If the node's latest revision is below that of the local copy, either the node lags or
-        // the cluster was replaced. Use a linearizable read, which is correct in both cases.
+        // The node has contact with a majority (`fresh`), but its latest revision is below that of
+        // our local copy. Either it lags, or the cluster was replaced. A linearizable read is
+        // correct in both cases.
         let is_behind = progress.fresh && progress.latest < revision;
         let lacks_majority = !progress.fresh && !may_be_stale;
         if is_behind || lacks_majority {
             return KeySource::Majority;
         }
-        // Make sure that the user may still read the keys. After a permission is revoked, the node
-        // omits changes at once, but may end the watch only after it has answered `progress`. A
-        // second `progress` request detects this, because it fails if a watch has ended.
+        // Use the watch events only if the user may still read the keys. When a permission is
+        // revoked, the node hides changes at once, but may end the watch only after its reply to
+        // the `progress` request above. So send a second one, which fails if a watch has ended.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };
@@ -222,9 +225,11 @@ impl KeyFollower {
         by_read
     }
 
-    /// Whether it is time to retry the changes that were postponed because a watch was lagging.
-    /// This clears the timer, so it returns `true` only once: `render` waits again before it reads,
-    /// to let changes settle, and that wait must not end at once.
+    /// Whether it is time to try again to apply the watch events that had to wait for a lagging
+    /// watch.
+    ///
+    /// This clears the timer, so it returns `true` only once. Otherwise the expired timer would
+    /// also cut short the next wait, with which `render` lets changes settle before it reads.
     fn take_due_catch_up(&mut self) -> bool {
         self.catch_up_at.take_if(|at| *at <= Instant::now()).is_some()
     }

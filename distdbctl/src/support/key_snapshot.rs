@@ -47,11 +47,12 @@ pub(crate) struct LazyKeyValueSnapshot {
     /// causal mode.
     was_raft_mode: bool,
     read: KeyCopy,
-    /// Cached keys that watches have brought up to this snapshot's revision. They are served
-    /// without a request to the node.
+    /// A cache of keys from earlier reads, which watch events have brought up to this snapshot's
+    /// revision. Reading one of these keys needs no request to the node.
     current: Arc<KeyCopy>,
-    /// The keys of the previous snapshot. If a stale read finds the node at an older revision, keys
-    /// in raft mode are taken from here, so that their values never go back in time.
+    /// The keys that the previous snapshot has read. A stale read may reach a node that is behind
+    /// that snapshot. Keys in raft mode are then taken from here, so that their values never go
+    /// back in time.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
 }
@@ -132,8 +133,8 @@ impl LazyKeyValueSnapshot {
         }
     }
 
-    /// Whether `key` need not be queued for prefetching, because it was queued before or is in the
-    /// local cache.
+    /// Whether prefetching `key` is unnecessary: it was already queued for that, or it is in the
+    /// cache that the watches keep up to date.
     pub(crate) fn is_expected(&self, key: &Key) -> bool {
         self.prefetcher.knows(key) || self.current.covers(&Selection::Key(key.clone()))
     }
@@ -159,9 +160,11 @@ impl LazyKeyValueSnapshot {
         &mut self.client
     }
 
-    /// Lists the keys with `prefix`, up to the key `end`, at the revision `at` or else the latest
-    /// one. Returns the revision and the items. The snapshot forgets all keys that it has read
-    /// before. Fails unless all the listed keys are in raft mode.
+    /// Lists the keys with `prefix` that sort before `end`, as of the revision `at` (`None`: the
+    /// latest). Returns the revision and the items. Fails unless all those keys are in raft mode.
+    ///
+    /// This read is independent of earlier ones: it resets the snapshot, which forgets its keys and
+    /// its revision.
     pub(crate) fn read_apart(
         &mut self,
         prefix: &str,
@@ -208,10 +211,11 @@ impl LazyKeyValueSnapshot {
         Ok(page)
     }
 
-    /// Returns the keys and prefixes to watch for changes: those that were read. If access rules
-    /// may hide keys from the user, it adds a [`probe`] key for each prefix, within
-    /// [`SELECTIONS_MAX`]. If the user loses the permission for part of a prefix, the prefix's
-    /// watch continues silently, but the watch of that extra key ends.
+    /// Returns the keys and prefixes that were read, so that the caller can watch them.
+    ///
+    /// For a user under access rules, it also adds one [`probe`] key for each prefix, up to
+    /// [`SELECTIONS_MAX`] entries in all. The watch of that key fails once the user may no longer
+    /// read the whole prefix. The prefix's own watch would just hide the forbidden changes.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -224,9 +228,9 @@ impl LazyKeyValueSnapshot {
         self.is_limited
     }
 
-    /// Whether the watches of [`Self::to_watch`] would detect every loss of a read permission. If
-    /// access rules may hide keys from the user, that takes an extra watch of a [`probe`] key for
-    /// each prefix, and all watches must fit within [`SELECTIONS_MAX`].
+    /// Whether watching the result of [`Self::to_watch`] would reveal every loss of a read
+    /// permission. For a user under access rules, that takes one extra watch for each prefix, of
+    /// its [`probe`] key. Returns `false` if the watches would then exceed [`SELECTIONS_MAX`].
     pub(crate) fn can_watch_permissions(&self) -> bool {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -279,9 +283,9 @@ impl LazyKeyValueSnapshot {
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
-        // First read without a revision, although the snapshot may have one. A read at a revision
-        // would omit the keys that are not in raft mode, and only the reply shows which mode the
-        // keys are in.
+        // First read the latest values, even if the snapshot is pinned to a revision. A read at a
+        // revision returns only keys in raft mode, and we don't know the keys' consistency modes
+        // yet. Keys in raft mode are corrected below if their revision differs.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
         let oldest_allowed = self.earlier.revision.unwrap_or(0);
@@ -304,9 +308,9 @@ impl LazyKeyValueSnapshot {
         Ok(values)
     }
 
-    /// Returns the values of `selection` from the previous snapshot. This is the fallback when the
-    /// node has not reached this snapshot's revision. Fails with `behind` if the previous snapshot
-    /// does not have them at that revision.
+    /// Returns the values of `selection` that the previous snapshot has read. This is the fallback
+    /// when the node lags behind this snapshot's revision. Fails with the error `behind` if the
+    /// previous snapshot lacks those keys, or is at another revision.
     fn earlier_values(&self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
             let message = "the node has older keys than those that were read before";
@@ -363,12 +367,13 @@ impl LazyKeyValueSnapshot {
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);
             let counts = match header.mode {
-                // Record only the first page's revision: in raft mode, the later pages of a list
-                // are read at the same one.
+                // Record the revision of the first page only. If all keys of a paginated list are
+                // in raft mode, its later pages are read at that same revision.
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
-                // The prefix has keys in several consistency modes, so each page is read at its own
-                // revision. Record that revision if the reply has a Raft term.
+                // The listed keys are in several consistency modes, so each page is read at its own
+                // revision. Record it if the reply has a Raft term, which marks it as a Raft
+                // revision.
                 None => header.term.is_some(),
             };
             revisions.extend(header.revision.filter(|_| counts));
@@ -403,11 +408,12 @@ pub(super) fn denied_party(denial: &CliError) -> &str {
     subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
 }
 
-/// Returns a key for testing the user's permission for a prefix: they may read that key if and only
-/// if they may read all keys with the prefix. Returns `None` if `selection` is a single key.
+/// Returns a key that stands for a whole prefix in a permission check. The user may read this key
+/// exactly if they may read all keys with the prefix. Returns `None` if `selection` is a single
+/// key.
 ///
-/// Access rules apply to prefixes, so the prefix itself is such a key. The empty prefix is not a
-/// valid key, so a Unicode noncharacter that no rule names is used instead.
+/// The key is the prefix itself, because access rules match by prefix. The empty prefix is no valid
+/// key, so it is represented by U+10FFFF, which no rule names.
 pub(super) fn probe(selection: &Selection) -> Option<Key> {
     let Selection::Prefix(prefix) = selection else { return None };
     Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()

@@ -82,8 +82,8 @@ impl AcquiredLock {
         child.supervise(held_lease, signals)
     }
 
-    /// Releases the lock. If it `is_lost` already, only a brief attempt is made to revoke the
-    /// lease.
+    /// Releases the lock. If `is_lost`, the lease has probably expired already, so this makes only
+    /// one brief attempt to revoke it.
     pub(crate) fn release(self, name: &Key, is_lost: bool, output: &CliOutputStreams) {
         if is_lost {
             self.held_lease.abandon();
@@ -117,7 +117,8 @@ pub(crate) fn hold(
     ending?.exit(&spec.name)
 }
 
-/// Acquires the lock. If it is busy or the wait is interrupted, the inner `Err` is the exit code.
+/// Acquires the lock, waiting as the flags in `claim` allow. Returns `Ok(Err(exit_code))` if
+/// another client still holds it, or a signal has interrupted the wait.
 pub(crate) fn get(
     globals: &GlobalFlags,
     spec: &LockSpec,
@@ -133,7 +134,8 @@ pub(crate) fn get(
     } else {
         HeldLease::begin(client, claim.ttl)?
     };
-    // Catch signals from here on, so that the claim is withdrawn before the process exits.
+    // Catch signals from here on. After a Ctrl-C, this process can then leave the lock's queue
+    // before it exits.
     let signals = UnixSignalReader::catch()?;
     loop {
         let lock = spec.claim(held_lease.id, no_wait);
@@ -245,7 +247,8 @@ fn wait_until_hold_ends(
     }
 }
 
-/// Releases the lock `claim`, if any, and revokes the lease. If that fails, both end when the lease
+/// Releases a lock and revokes its lease. `claim` is the lock's name and fencing token, or `None`
+/// to revoke only the lease. A failure is only reported, because both end anyway when the lease
 /// expires.
 pub(crate) fn release_lease(
     held_lease: HeldLease,

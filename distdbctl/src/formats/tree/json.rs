@@ -11,8 +11,8 @@ use crate::formats::tree::{
 };
 
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
-    // Refuse deeply nested JSON before building the tree. `tree` parses the text again at each
-    // level of nesting, so its cost grows with the depth.
+    // Refuse deeply nested JSON before building the tree. Building it parses each nested value
+    // again, so the text is read once for every level of nesting.
     let mut nesting = JsonNesting::default();
     let mut line = 1;
     for byte in text.bytes() {

@@ -79,8 +79,8 @@ impl YamlReader<'_> {
                 Event::Scalar(text, ScalarStyle::Plain, anchor, None) => {
                     (ConfigTreeValue::Bare(text.into_owned()), anchor, None)
                 }
-                // If a block scalar ends the text without a final newline, the parser adds one.
-                // Remove it, to match PyYAML.
+                // The YAML parser adds a final newline to a block scalar (`|` or `>`) even if the
+                // file ends without one. Remove it, to match PyYAML.
                 Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, anchor, tag)
                     if self
                         .open_end

@@ -2,8 +2,8 @@
 
 use minijinja::syntax::SyntaxConfig;
 
-/// Returns the syntax settings from the header, and the text after it. By default, a line that has
-/// only a statement produces no output line.
+/// Splits off a template's optional first line `#jinja2: ...`. Returns the syntax settings from
+/// that line, and the rest of the template. `trim_blocks` and `lstrip_blocks` are on by default.
 pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
     let header =
         source.strip_prefix("#jinja2:").map(|rest| rest.split_once('\n').unwrap_or((rest, "")));
@@ -21,7 +21,8 @@ pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
         let text =
             quoted.filter(|text| !text.is_empty() && !text.contains('\\')).map(str::to_owned);
         let text = text.ok_or(format!("in the header, {name} must be a plain string in quotes"));
-        // Refuse "false" in quotes: Python treats any non-empty string as true.
+        // Parse the setting as a boolean. Refuse `"false"` in quotes, because Ansible would take it
+        // as true, like any non-empty string in Python.
         let flag = match (value, quoted) {
             ("True" | "1", _) | (_, Some("true" | "True")) => Ok(true),
             ("False" | "0", _) => Ok(false),

@@ -16,9 +16,9 @@ use crate::jinja::TemplateError;
 /// compiler. The literal's index completes the name.
 const VARIABLE: &str = "__distdb_literal_";
 
-/// A template's source in which each string or number literal is replaced by a variable, and the
-/// values of those literals. This keeps MiniJinja's compiler from evaluating them differently from
-/// Python.
+/// A template's source in which each string or number literal is replaced by a placeholder
+/// variable, and the values of those literals. MiniJinja's compiler would otherwise fold an
+/// expression such as `"4" > 100` into a constant, by rules that differ from Python's.
 #[derive(Debug, Default)]
 pub(crate) struct ExtractedJinjaLiterals {
     /// The template's source with a placeholder variable for each literal. Line numbers are the
@@ -108,8 +108,9 @@ fn callee<'a>(before: &[Token<'a>]) -> Option<(&'a str, usize)> {
     }
 }
 
-/// Returns the value of a literal, by converting Python's escapes to MiniJinja's and letting it
-/// parse the result. Returns `None` if the literal is not supported.
+/// Parses a template's string or number literal as Python would. MiniJinja's parser reads some
+/// escapes differently, so those are rewritten first. Returns `None` if the literal is not
+/// supported.
 fn value_of(written: &str) -> Option<Value> {
     let mut text = String::new();
     let mut rest = written.chars();

@@ -12,7 +12,8 @@ use crate::jinja::compiler::literals::{ExtractedJinjaLiterals, JinjaLiteralArgum
 use crate::jinja::compiler::program::{COLLECTION, CompiledTemplate};
 use crate::jinja::{TemplateError, functions, methods};
 
-/// The findings about a template that may be mistakes, but are not certain enough to refuse it.
+/// The suspicious things that the check of a Jinja template has found, such as a probably misspelt
+/// variable. They may be intended, so the template is still accepted.
 pub(crate) struct TemplateWarnings {
     pub(crate) warnings: Vec<TemplateError>,
     /// The prefixes in the template's calls of `keys()` that look like mistakes. Each has the error
@@ -28,8 +29,8 @@ pub(crate) fn check(
     let names = JinjaNameChecker::new(program, environment);
     let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
-        // Refuse a template that calls a `{% block %}` a second time. In MiniJinja the block would
-        // see the variables at the place of the call, but in Jinja2 it would not.
+        // Refuse a template that runs a `{% block %}` again, with `self.name()`. The output could
+        // differ from Jinja2's: only MiniJinja lets the block see the caller's variables.
         if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
             return Err(TemplateError {
                 line,
@@ -55,12 +56,12 @@ struct JinjaNameChecker<'a> {
     environment: &'a Environment<'a>,
     /// The names of the variables and macros that the template defines.
     own: BTreeSet<&'a str>,
-    /// The template's string literals, and the field names that it assigns. A call `x.name()` with
-    /// such a name is not reported as an unknown method, because the template may have stored a
-    /// macro in that field.
+    /// The names that may be fields of the template's own objects: all its string literals, and the
+    /// fields that it assigns. Such a field may hold a macro, so `x.name()` is not reported as an
+    /// unknown method for these names.
     fields: BTreeSet<&'a str>,
-    /// The filters and tests that the template checks for with `is filter` or `is test`, so they
-    /// need not exist.
+    /// The names whose existence the template tests, as in `"foo" is filter` or `"foo" is test`.
+    /// Using such a filter or test is accepted even if it is unknown.
     optional: BTreeSet<&'a str>,
 }
 
@@ -133,7 +134,8 @@ impl<'a> JinjaNameChecker<'a> {
         let mut guarded = BTreeSet::new();
         let mut loops = 0;
         // The undefined variables that the template has read since it last printed something. If a
-        // test such as `is defined` follows, they get no warning.
+        // condition, `is defined` or `default` follows, the template is taken to expect that they
+        // are undefined, and they get no warning.
         let mut recent = Vec::new();
         for (instruction, line) in program.instructions() {
             match *instruction {

@@ -44,9 +44,10 @@ impl<'a> CompiledTemplate<'a> {
         })
     }
 
-    /// Removes the operand checks that were added to each `a[b]`, to get a better error message.
-    /// MiniJinja finds the name of an undefined value by looking at the preceding instructions, and
-    /// can't do so across the jump to a check.
+    /// Turns each `a[b]` of the compiled template back into a plain lookup, without distdb's added
+    /// check of its operands. A failed template is run again in this form, because only then can
+    /// MiniJinja's error name the undefined value. It finds the name in the preceding instructions,
+    /// and the jump to a check hides them.
     pub(crate) fn without_index_checks(mut self) -> Self {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
@@ -77,11 +78,12 @@ impl<'a> CompiledTemplate<'a> {
 fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
-    // End the template's own code with a jump. The operand checks are appended after it, and so run
-    // only when an instruction jumps to them.
+    // End the compiled template with a jump past the end. The loop below appends run-time checks
+    // after this point, and execution must not fall through into them.
     let end = code.add(Instruction::Jump(u32::MAX));
-    // `+` needs a check only if the template can mark text as safe for HTML. Add none otherwise,
-    // because each check uses up some of the template's limit on evaluation steps.
+    // Find out whether the template can mark text as safe for HTML. Only then can Jinja2's `+`
+    // escape an operand, which needs a run-time check. Otherwise omit the check, because it counts
+    // against the template's limit on evaluation steps.
     let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
     let has_markup = literals
         .arguments
@@ -120,8 +122,9 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     }
 }
 
-/// Whether the `a[b]` at instruction `at` needs no check at run time, because `b` is a literal: an
-/// integer, or a string that is not the name of a method of Python's dicts.
+/// Whether the `a[b]` at instruction `at` surely means the same in MiniJinja as in Python, and so
+/// needs no run-time check. That holds if `b` is an integer literal, or a string literal other than
+/// a dict method's name, such as `"items"`.
 fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
     let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
@@ -129,9 +132,10 @@ fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
 }
 
-/// Returns what the template does with the result of the instruction `at`. That is the name of a
-/// Jinja test, such as `defined`, if the result is tested, or [`methods::STORED`] if it is assigned
-/// to a variable. Returns `None` for any other use.
+/// Returns how the template uses the result of the instruction `at`:
+/// - the name of a Jinja test, such as `defined` for `x is defined`, or `truthy` for `if x`;
+/// - [`methods::STORED`] if it is assigned to a variable;
+/// - `None` for any other use.
 fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
     use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
     match code.get(at + 1) {
@@ -150,8 +154,8 @@ fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<In
     let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
     let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
     Some(match old {
-        // This is the first comparison of `a < b < c`. Its operator's type is not public, so match
-        // on the debug text.
+        // This instruction is the first comparison in a chain such as `a < b < c`. MiniJinja does
+        // not export the type of `operator`, so match on its `Debug` output.
         Instruction::CompareAndPreserve(operator) => match &*format!("{operator:?}") {
             "Eq" | "Ne" => return None,
             "In" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2)],
@@ -177,9 +181,9 @@ fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<In
     })
 }
 
-/// Makes it possible to run `steps` in place of the instruction `at` without moving other
-/// instructions. Appends `steps` to the program, followed by a jump back to `at + 1`. Returns the
-/// jump to `steps`, which the caller stores at `at`.
+/// Replaces the one instruction at `at` by several `steps`, without shifting other instructions. It
+/// appends `steps` to the program, followed by a jump back to `at + 1`. Returns a jump to `steps`,
+/// which the caller must store at `at`.
 fn detour<'a>(
     code: &mut Instructions<'a>,
     at: u32,

@@ -18,7 +18,8 @@ use crate::jinja::operators::{SKIPPED, UNCACHED};
 /// MiniJinja's flag for a macro that takes a `caller`.
 const TAKES_CALLER: u8 = 2;
 
-/// MiniJinja's flags for a loop that defines the variable `loop`, and for one that can be called.
+/// Flags of MiniJinja's instruction `PushLoop`. `HAS_VARIABLE` defines the variable `loop`, and
+/// `RECURSIVE` lets the body call `loop(...)`.
 const HAS_VARIABLE: u8 = 1;
 const RECURSIVE: u8 = 2;
 
@@ -26,17 +27,19 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
-    /// The instructions that `break` or `continue` must run, in reverse order, to close the scopes
-    /// that are open inside the innermost loop. A `Return` entry marks the `else` branch of a
-    /// recursive loop, where `break` and `continue` are refused.
+    /// The cleanup instructions that a template's `break` or `continue` must run, last first. They
+    /// close the scopes, such as `with` blocks, that are open inside the innermost loop.
+    ///
+    /// A `Return` entry is only a marker: in the `else` branch of a recursive loop, it makes
+    /// `break` and `continue` an error.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
-    /// The template's local variables at the statement being compiled: those that its enclosing
-    /// scopes may set.
+    /// The local variables that the statements around the current one may set. A nested
+    /// `{% block %}` that reads one of them is refused.
     locals: Vec<&'a str>,
-    /// The positions of instructions to disable at the end, since MiniJinja's generator can't
-    /// remove any.
+    /// The positions of emitted instructions that must not run. MiniJinja's code generator can't
+    /// remove an instruction, so they are overwritten with no-ops at the end.
     unwanted: Vec<u32>,
 }
 
@@ -163,7 +166,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles code that leaves the body's output on the stack, after applying `filter`.
+    /// Compiles the body of a `{% set %}` or `{% filter %}` block. The emitted code captures the
+    /// body's output instead of printing it, applies `filter`, and leaves the result on the VM's
+    /// stack.
     fn capture(
         &mut self,
         body: &[Stmt<'a>],
@@ -220,8 +225,8 @@ impl<'a> JinjaStatementCompiler<'a> {
     ) -> Result<(), TemplateError> {
         self.code.compile_assignment(&for_loop.target);
         let outer = mem::take(&mut self.exits);
-        // If the loop's body defines a macro, give each iteration a new frame of variables.
-        // Otherwise the macro would keep the variables of earlier iterations.
+        // If the loop's body defines a macro, give each iteration its own variable scope. In a
+        // shared scope, the macro would also see variables that earlier iterations have set.
         if body.iter().any(|instruction| matches!(instruction, Instruction::BuildMacro(..))) {
             self.framed(&for_loop.body)?;
         } else {
@@ -231,12 +236,13 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles `for x in list if condition` so that the condition is evaluated just before each
-    /// iteration, rather than for all items first.
+    /// Compiles a `for` loop that is recursive, or whose `if` condition reads a field that its body
+    /// sets. The condition is evaluated just before each iteration, rather than for all items
+    /// first.
     ///
-    /// A recursive call of the loop runs only the code from `PushLoop` to `PopLoopFrame`, so the
-    /// condition and the loop's `else` branch must lie between the two. During the loop, a flag on
-    /// the stack says whether the `else` branch will run.
+    /// The condition and the `else` branch are emitted between `PushLoop` and `PopLoopFrame`,
+    /// because a recursive call runs only that range. While the loop runs, a boolean on the VM's
+    /// stack says whether `else` will run.
     fn stepwise_loop(
         &mut self,
         for_loop: &ForLoop<'a>,
@@ -250,9 +256,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         if let Some(condition) = early.filter(|_| is_counted) {
             self.select(&for_loop.target, condition);
         }
-        // Save the variables from before the loop, because each level of a recursive loop must
-        // start with them. They are kept in a hidden variable. Its name is the loop's source text,
-        // so it can't collide with another name.
+        // Save the current values of the variables that the loop assigns, because each level of a
+        // recursive loop must start with them. They go into a hidden template variable. Its name,
+        // `saved`, is the loop's source text, which can't collide with a real name.
         let saved = &self.source[span.start_offset as usize..span.end_offset as usize];
         let mut names = assigned(body);
         names.extend(assigned(&compiled(|code| code.compile_assignment(&for_loop.target))));
@@ -298,9 +304,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles code that filters the list on top of the stack, keeping the items that meet
-    /// `condition`. While that code runs, the stack holds the items kept so far, with their count
-    /// on top.
+    /// Compiles the `if condition` of a `for` loop as a separate pass that filters the list on top
+    /// of the VM's stack. During that pass, the stack holds the items kept so far, and above them
+    /// their count.
     fn select(&mut self, target: &Expr<'a>, condition: &Expr<'a>) {
         self.add([Instruction::LoadConst(0.into()), Instruction::Swap]);
         self.code.start_for_loop(false, false);
@@ -349,7 +355,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles code that leaves the macro on the stack.
+    /// Compiles a `{% macro %}` definition. The emitted code creates the macro as a value, and
+    /// pushes it onto the VM's stack.
     fn build_macro(&mut self, definition: &Macro<'a>, span: Span) -> Result<(), TemplateError> {
         let parameters = variables(&compiled(|code| {
             for parameter in &definition.args {
@@ -372,7 +379,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         self.code.start_if();
         let entry = self.code.next_instruction();
         self.add(parameters.iter().rev().copied().map(Instruction::StoreLocal));
-        // `varargs` and `kwargs` are always empty, because MiniJinja refuses surplus arguments.
+        // Jinja2 passes a macro's surplus arguments in `varargs` and `kwargs`. MiniJinja refuses
+        // surplus arguments, so define both as empty if the macro uses them.
         let no_items = Instruction::LoadConst(Tuple::from(Vec::<Value>::new()).into());
         for (name, empty) in [("varargs", no_items), ("kwargs", Instruction::BuildMap(0))] {
             if used.remove(name) {
@@ -443,8 +451,8 @@ fn finish_without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions
     code
 }
 
-/// Finds where `body` uses the `loop` variable of its enclosing loop, ignoring that of any loop
-/// nested in `body`. Returns the instruction after each use, such as the read of `.index`.
+/// Finds each read of Jinja's `loop` variable in a loop's `body`, and yields the instruction that
+/// follows it, such as the read of `.index`. Skips the reads that refer to a nested loop.
 fn uses_of_loop<'a, 'b>(body: &'b [Instruction<'a>]) -> impl Iterator<Item = &'b Instruction<'a>> {
     let mut inner = Vec::new();
     body.windows(2).filter_map(move |pair| {
@@ -464,8 +472,9 @@ fn reads_position(body: &[Instruction<'_>]) -> bool {
         .any(|instruction| !matches!(instruction, Instruction::GetAttr("depth" | "depth0")))
 }
 
-/// Returns the part of a loop's condition `a and b and ...` that can be evaluated before the loop
-/// runs: the leading terms that read no field, such as `ns.found`, that the loop's `body` assigns.
+/// Returns the leading terms of a loop's condition `a and b and ...` that the loop's `body` can't
+/// affect, so they can be evaluated before the loop. For `x > 0 and not ns.found`, that is `x > 0`
+/// if the body sets `ns.found`.
 fn unchanging_part<'a, 'b>(
     mut condition: &'b Expr<'a>,
     body: &[Instruction<'a>],

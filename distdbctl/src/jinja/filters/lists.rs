@@ -117,8 +117,8 @@ pub(crate) fn join(arguments: &[Value]) -> Result<Value, Error> {
 
 fn batch(arguments: &[Value]) -> Result<Value, Error> {
     let [all, mut count, filler] = bind(arguments, "value linecount fill_with")?;
-    // Jinja2's `batch` accepts a float such as 2.0 as the batch size if `fill_with` is not given,
-    // because it then uses the size only in comparisons.
+    // Convert a batch size such as `2.0` to an integer, but only without `fill_with`. Jinja2's
+    // `batch` accepts a float only in that case.
     if let (Some(whole), None) = (count.value()?.as_i64(), filler.optional()) {
         count.given = Some(whole.into());
     }

@@ -84,7 +84,8 @@ fn combine(arguments: &[Value]) -> Result<Value, Error> {
 }
 
 fn merge(old: &Value, new: &Value, is_recursive: bool, for_lists: &str) -> Result<Value, Error> {
-    // As in Ansible, two equal maps are not merged, so their lists are not appended to each other.
+    // As in Ansible, merging a map with an equal one changes nothing. Even with
+    // `list_merge="append"`, its lists are not doubled.
     if old == new {
         return Ok(new.clone());
     }

@@ -80,8 +80,8 @@ fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
     Ok(minijinja_contrib::filters::filesizeformat(bytes, Some(is_binary)).into())
 }
 
-/// Returns the text of a number without the surrounding white space, and the `_` between digits,
-/// that Python allows.
+/// Returns `value` as text for Rust's number parsers. Removes what only Python allows in a number:
+/// surrounding white space, and `_` between digits.
 fn digits(value: &JinjaCallArgument) -> Result<String, Error> {
     let text = python::number(value.value()?)
         .map_or_else(|| value.text(), |number| python::text(&number))?;

@@ -14,7 +14,8 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("regex_search", search),
 ];
 
-/// A compiled pattern, and the text to search. The pattern's translation depends on that text.
+/// A compiled regular expression, and the text to search. The expression is valid only for this
+/// text, because its translation from Python's syntax depends on the text.
 struct RegexSearch {
     regex: Regex,
     text: String,
@@ -59,9 +60,9 @@ impl RegexSearch {
             start = whole.end();
             if whole.is_empty() {
                 let Some(next) = self.text[start..].chars().next() else { break };
-                // After an empty match, Python looks for a longer match at the same position, but
-                // this loop moves on. Refuse patterns with alternatives or lazy repetition, for
-                // which the results could differ.
+                // After an empty match, this loop advances by one character. Python first looks for
+                // a non-empty match at the same position. Refuse patterns with `|` or lazy
+                // repetition, because they could have such a second match.
                 if ["|", "*?", "??", "}?"]
                     .iter()
                     .any(|operator| self.regex.as_str().contains(operator))
@@ -86,8 +87,8 @@ impl RegexSearch {
         Ok((number.ok_or_else(|| invalid(format!("\\{reference} refers to no group")))?, rest))
     }
 
-    /// Parses a replacement into pieces of literal text, each with the number of the group that
-    /// follows it.
+    /// Parses a regex replacement string into pairs of literal text and the capture group that
+    /// follows it. For example, `a\1b` gives `("a", Some(1))` and `("b", None)`.
     fn replacement(&self, mut rest: &str) -> Result<Vec<(String, Option<usize>)>, Error> {
         let mut parts = Vec::new();
         while let Some((text, after)) = rest.split_once('\\') {
@@ -110,8 +111,8 @@ impl RegexSearch {
     }
 }
 
-/// Translates a Python pattern into regex-lite's syntax. Fails if it could match `text`
-/// differently.
+/// Translates a Python regular expression into regex-lite's syntax. Fails if the two engines could
+/// find different matches in `text`.
 fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'static str> {
     // The classes of regex-lite, such as `\w`, match only ASCII, but Python's match Unicode.
     let has_foreign = |class: fn(char) -> bool| {

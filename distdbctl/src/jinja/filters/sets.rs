@@ -83,7 +83,8 @@ struct PythonSetTable {
 }
 
 impl PythonSetTable {
-    /// Builds a table of `entries` that starts with more than `size` slots.
+    /// Builds a hash table that holds `entries`. Its initial number of slots is the next power of
+    /// two above `size`, and at least 8.
     fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a PythonSetEntry>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };

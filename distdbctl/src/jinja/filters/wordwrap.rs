@@ -101,8 +101,9 @@ impl WordWrapOptions {
     }
 }
 
-/// Whether the filter `wordwrap` may break `word` at position `at`. It may after a hyphen that has
-/// two letters on each side, and before or after a dash as in `this--that`.
+/// Whether the filter `wordwrap` may break the line inside `word`, at position `at`. That is
+/// allowed after the hyphen in `well-known`, which needs two letters on each side. It is also
+/// allowed before and after the dash in `this--that`.
 fn may_break(word: &[char], at: usize) -> bool {
     let (before, after) = word.split_at(at);
     if before.ends_with(&['-']) == after.starts_with(&['-']) {

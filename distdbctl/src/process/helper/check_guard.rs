@@ -57,8 +57,8 @@ pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitC
 
 struct CheckGuard {
     parent: File,
-    /// A self-pipe that becomes readable on SIGCHLD. SIGTERM, SIGINT and SIGHUP also write to it,
-    /// and have no other effect on this process.
+    /// A self-pipe that the signal handlers write to, so that SIGCHLD wakes up the wait for the
+    /// health check. SIGTERM, SIGINT and SIGHUP also only wake it up, and don't end this process.
     child_signals: UnixStream,
     alarm: BootClockTimer,
     timeout: Duration,
@@ -118,8 +118,8 @@ impl CheckGuard {
             }
             let child_signals = self.child_signals.as_fd();
             waiting::until_readable([self.parent.as_fd(), child_signals, self.alarm.as_fd()]);
-            // Call `has_ended` only to discard the bytes that the signal handlers have written.
-            // This socket is never closed, so the result doesn't matter.
+            // Drain the self-pipe that the signal handlers write to, so that the next wait blocks
+            // again. `has_ended` discards the pending bytes; its result is not needed.
             waiting::has_ended(child_signals);
         }
     }

@@ -44,7 +44,8 @@ pub(crate) fn present() -> Vec<Pid> {
 }
 
 /// Returns the names and pids of this process's running descendants, for a message; `None` if there
-/// are none. Like [`except`], it omits `bystanders` and distdbctl's own helper processes.
+/// are none. It omits the processes in `bystanders` and distdbctl's own helper processes, as
+/// [`except`] does.
 pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     let mut running = in_proc_except(bystanders, &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
@@ -63,8 +64,9 @@ pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Returns the descendants of this process, including zombies. It omits `bystanders`, distdbctl's
-/// own helper processes, and the descendants of both. If there are no children, /proc is not read.
+/// Returns the descendants of this process that belong to the user's command, including zombies.
+/// That is all but the processes in `bystanders`, distdbctl's own helper processes, and their
+/// descendants.
 pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
     if !has_children() {
         return Vec::new();
@@ -83,7 +85,8 @@ pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
 }
 
 /// Kills the descendants of this process, and waits until they are gone or `KILL_MAX` has passed.
-/// Like [`except`], it spares `bystanders` and distdbctl's own helper processes.
+/// It spares the processes in `bystanders` and distdbctl's own helper processes, as [`except`]
+/// does.
 pub(crate) fn kill_except(bystanders: &[Pid]) {
     let mut first_kill = None;
     loop {
@@ -156,9 +159,11 @@ fn has_children() -> bool {
     waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
-/// Returns the descendants of this process, without `bystanders`, distdbctl's helper processes, and
-/// the descendants of both. Unlike in [`except`], the pids are those that /proc shows, which may
-/// belong to another PID namespace.
+/// Lists the descendants of this process, but skips `bystanders`, distdbctl's helper processes, and
+/// their descendants.
+///
+/// The pids are those that /proc shows, which may belong to another PID namespace. Use [`except`]
+/// to get pids for kill(2).
 fn in_proc_except(bystanders: &[Pid], parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> {
     let helpers = helper_processes::pids();
     let to_local = local_pids();

@@ -145,10 +145,13 @@ impl GuardProcess {
             let _ = close(fd);
         }
         if settings.run.setup.shares_group {
-            // Move this guard process to a new session, not just a new process group. The kernel
-            // ignores Ctrl-Z for an orphaned process group, because no shell could resume it. With
-            // its parent in another group of the same session, the command's group would never
-            // count as orphaned, and Ctrl-Z could suspend it for good.
+            // The command stays in distdbctl's process group, and this guard process, its parent,
+            // leaves that group. Use a new session, not just a new group.
+            //
+            // The kernel ignores Ctrl-Z for an orphaned process group: one in which no member has a
+            // parent in another group of the same session. No shell could resume such a group. A
+            // guard in the same session would defeat this protection, and Ctrl-Z could suspend the
+            // command for good.
             setsid()?;
         }
         report(&reports, &GuardProcessReport::Started(run.command_pid().as_raw()));

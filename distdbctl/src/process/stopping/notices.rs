@@ -5,7 +5,8 @@ use crate::process::stopping::{
 };
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Prints the message for `notice`. `processes` has the names and pids of the run's processes.
+/// Tells the user on stderr that a command is slow to stop, or that its processes were killed.
+/// `processes` lists the names and pids of the processes concerned.
 pub(crate) fn print(
     notice: StopNotice,
     kind: CommandKind,
@@ -17,7 +18,8 @@ pub(crate) fn print(
     }
 }
 
-/// Returns `None` if the user needs no message.
+/// Returns the text that tells the user about a slow or killed command; `None` if `notice` needs no
+/// message.
 fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<String> {
     let slow_seconds = SLOW_COMMAND_AFTER.as_secs();
     Some(match notice {

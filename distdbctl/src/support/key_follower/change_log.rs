@@ -39,9 +39,9 @@ impl ChangeLog {
     pub(super) fn on_event(&mut self, event: &Event) {
         match event {
             Event::Begun(watch, begun) => {
-                // The start of watch 0 means that all watches are restarting. Drop the buffered
-                // changes, because the cluster may have been replaced by one with unrelated
-                // revisions.
+                // The watches always start together, so the start of the first one (index 0) marks
+                // a restart of all. Drop the buffered changes then: the cluster may have been
+                // replaced by one with unrelated revisions.
                 if *watch == 0 {
                     *self = Self::default();
                 }
@@ -50,7 +50,9 @@ impl ChangeLog {
                 }
                 self.needs_read = true;
             }
-            // Outside raft mode, revisions don't show whether a change came before or after a read.
+            // `mode` is set for keys in broadcast or causal mode. Their changes have no revision
+            // that orders them against a read, so read the keys again instead of buffering the
+            // changes.
             Event::Changes(_, Changes { mode: Some(_), .. }) => self.needs_read = true,
             Event::Changes(_, Changes { events, .. }) => {
                 for event in events {

@@ -27,8 +27,8 @@ pub(super) struct KeyPrefetcher {
     /// Every key that was ever passed to [`Self::expect`], so that none is queued twice.
     known: BTreeSet<Key>,
     expected: Vec<Key>,
-    /// Keys in raft mode whose prefetch is postponed. They must be read at the snapshot's revision,
-    /// which is not known until the snapshot has read its first key in raft mode.
+    /// Keys in raft mode that can't be prefetched yet. All such keys must be read at one revision,
+    /// and the first regular read of such a key has yet to fix that revision.
     postponed: Vec<Key>,
     /// The prefetched items; `None` for a key that does not exist.
     fetched: BTreeMap<Key, Option<Item>>,
@@ -82,9 +82,9 @@ impl KeyPrefetcher {
         let mut of_other_revisions = Vec::new();
         for (key, header, item) in read_local(client, keys, None)? {
             if header.mode != Some(Mode::Raft) {
-                // Don't cache that a key is missing, but let the normal read fetch it later. The
-                // key may be in the middle of a move to raft mode, which this stale read would not
-                // notice.
+                // The key is not in raft mode, so keep its value as it is. But don't trust "not
+                // found": the key may be moving to raft mode right now, and this stale read would
+                // miss it. A regular read fetches it later.
                 if item.is_some() {
                     self.fetched.insert(key, item);
                 }

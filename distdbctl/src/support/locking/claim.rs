@@ -30,7 +30,7 @@ pub(crate) enum LockClaimOutcome {
     Held(u64),
     /// The lease ended before the lock was granted, so the position in the queue is lost.
     Lapsed,
-    /// The caller has given up.
+    /// The caller no longer wants the lock, for example after Ctrl-C.
     Interrupted,
 }
 
@@ -45,8 +45,9 @@ pub(crate) struct PendingLockClaim<'a> {
     interrupt: BorrowedFd<'a>,
     /// The claim's own client, so that waiting for the lock doesn't block the lease's keep-alives.
     client: CliNodeClient,
-    /// The value of [`HeldLease::reconnects`] when the lock request was sent. A change means that
-    /// the node seems to have failed, so the request is sent again on a new connection.
+    /// How often the lease's keep-alive connection had reconnected ([`HeldLease::reconnects`]) when
+    /// the lock request was sent. If that count grows, the node has probably failed, so the lock
+    /// request is sent again on a new connection.
     reconnects: u64,
 }
 
@@ -97,9 +98,9 @@ impl<'a> PendingLockClaim<'a> {
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
                 return Ok(LockClaimOutcome::Held(token));
             }
-            // The lock is granted, but too little of the lease's TTL is left to start the command.
-            // Wait for a renewal only until a deadline. Keep-alives that are always confirmed too
-            // late would otherwise hold the lock forever without the command starting.
+            // If the lock is granted (`token` is set), too little of the lease is left to start the
+            // command. Wait for a renewal, but not for ever. If every keep-alive is confirmed too
+            // late, we would hold the lock without ever starting the command.
             if token.is_some()
                 && renew_by
                     .get_or_insert_with(|| self.held_lease.request_deadline())

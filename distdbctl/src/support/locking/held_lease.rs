@@ -31,9 +31,9 @@ const CONNECT_MAX: Duration = Duration::from_millis(100);
 /// The least time allowed for granting a lease, however short the wait for the lock is.
 const GRANT_MIN: Duration = Duration::from_secs(1);
 
-/// The longest TTL that is assumed for a lease that the user has granted. A lease with a longer TTL
-/// is thus renewed more often than it needs, because only an unanswered keep-alive reveals that a
-/// node hangs.
+/// The cap on the TTL that is assumed for an existing lease that the user passes in. The cap makes
+/// keep-alives frequent even for a long lease. That matters because a hung node is noticed only by
+/// an unanswered keep-alive.
 const ADOPTED_TTL_MAX: Duration = Duration::from_secs(10);
 
 /// A lease, with the client that keeps it alive.
@@ -52,8 +52,8 @@ impl HeldLease {
         Ok(Self { client, id: lease, keep_alive })
     }
 
-    /// Like [`Self::begin`], but retries through an outage: until `give_up_at`, or a terminating
-    /// signal among `signals`.
+    /// Grants a new lease with `ttl`, like [`Self::begin`], but keeps retrying through an outage.
+    /// Gives up at `give_up_at`, or when `signals` reports a terminating signal.
     pub(super) fn begin_with_retries(
         client: CliNodeClient,
         ttl: Duration,
@@ -91,8 +91,8 @@ impl HeldLease {
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
             let error = match request(&mut client, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
-                // Report plain `no_leader` instead of an unknown outcome. The lease may have been
-                // granted, but an unused lease doesn't matter to the user.
+                // The leader was lost during the lease request, so its outcome is unknown. Report
+                // that simply as `no_leader`: if a lease was granted, it just expires unused.
                 Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
@@ -155,7 +155,8 @@ impl HeldLease {
         Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
     }
 
-    /// Returns when [`Self::turn`] must be called even if no reply has arrived.
+    /// Returns the time of the lease's next keep-alive or timeout. Call [`Self::turn`] then, even
+    /// if no reply has arrived.
     pub(crate) fn wake_at(&self) -> BootClockInstant {
         self.keep_alive.wake_at().expect("a keep-alive is always due or awaited").into()
     }
@@ -195,8 +196,8 @@ impl HeldLease {
         Ok(is_renewed)
     }
 
-    /// Releases the lock `claim`, if any, and revokes the lease. If that times out, both end when
-    /// the lease expires.
+    /// Releases a lock and revokes the lease. `claim` is the lock's name and fencing token, or
+    /// `None` to revoke only the lease. If the requests time out, both end when the lease expires.
     pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
         // Release the lock and the lease over a new connection, because the reply to a keep-alive
         // may still be pending on the existing connection.
@@ -237,8 +238,9 @@ fn grant(
     deadline: Deadline,
 ) -> Result<(LeaseId, KeepAlive), CliError> {
     let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
-    // Count the lease's TTL from before the first attempt. The request may be retried, and the
-    // earliest start never overestimates the time that is left.
+    // Count the lease's TTL from before the request is first sent. `call_until` may retry, and we
+    // can't know when the node started the lease. The earliest possible start never overestimates
+    // the time that is left.
     let sent = Clock::Boot.now();
     let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
     Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
@@ -264,7 +266,8 @@ pub(crate) fn lost(name: &Key, why: &str) -> CliError {
         .with_hint("another client may already hold it")
 }
 
-/// Returns the error for when no keep-alive was confirmed within a third of the TTL.
+/// Returns the error for a command that was not started because too little of its lease was left.
+/// No keep-alive was confirmed within a third of the TTL.
 pub(super) fn not_renewed() -> CliError {
     let message = "the lease could not be renewed in time; the command was not started";
     let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";

@@ -22,15 +22,18 @@ use crate::term::output::CliOutputStreams;
 pub(super) struct RenderOutputFile<'a> {
     args: &'a RenderArgs,
     kind: RenderOutputFileKind,
-    /// The last text that the check has accepted and that was written.
+    /// The last rendered text that passed the user's `--check` command and was written to the
+    /// output.
     written: Option<Vec<u8>>,
-    /// The file's last known owner and mode, which are restored if it is deleted.
+    /// The last known owner and mode of the output file. If someone deletes the file, `render`
+    /// recreates it with these.
     seen: FilePermissions,
-    /// Whether `--reload` has to run, because its last run failed, or because new text was written
-    /// to a stream such as stdout. For a regular file, a pending reload is also recorded on disk,
-    /// in the file [`reload_marker`].
+    /// Whether the user's `--reload` command has to run: its last run failed, or new text was
+    /// written to a stream such as stdout. After a write to a regular file, the file
+    /// [`reload_marker`] records the pending reload instead.
     is_reload_due: bool,
-    /// Whether the last reload command removed the file, for example by moving it into place.
+    /// Whether the last run of the user's `--reload` command removed the output file, for example
+    /// by moving it elsewhere.
     was_removed_by_reload: bool,
     /// Whether the last attempt to recreate the deleted file failed, so that its error is printed
     /// only once.
@@ -55,7 +58,8 @@ pub(super) enum RenderWriteOutcome {
 }
 
 impl<'a> RenderOutputFile<'a> {
-    /// Sets up the output, and closes the inherited descriptors unless the output is one of them.
+    /// Prepares the output of `render`. Also closes the extra file descriptors that distdbctl has
+    /// inherited, unless the output is a stream such as `/dev/fd/3`.
     pub(super) fn new(args: &'a RenderArgs) -> Result<Self, CliError> {
         let path = &args.file;
         let destination = if path == Path::new("-") {
@@ -100,8 +104,9 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Checks and writes `text` unless the file already contains it, and runs the reload if one is
-    /// due. A new file gets the permissions `mode`.
+    /// Writes the rendered `text` to the output, if it has changed and the user's `--check` command
+    /// accepts it. Then runs the `--reload` command if a reload is pending. A new file gets the
+    /// permissions `mode`.
     pub(super) fn update(
         &mut self,
         text: Vec<u8>,
@@ -121,7 +126,8 @@ impl<'a> RenderOutputFile<'a> {
         } else if runner.signals.ending().is_some() {
             return Ok(RenderWriteOutcome::Rejected(verdict));
         }
-        // Even if this text was rejected, the reload for an earlier text may still be due.
+        // Run a pending `--reload` even if `--check` has rejected this text. An earlier text may
+        // have been written without a successful reload.
         Ok(match (verdict, self.reload_if_due(runner)?) {
             (CliExitCode::DONE, CliExitCode::DONE) => RenderWriteOutcome::Done,
             (CliExitCode::DONE, reload) => RenderWriteOutcome::ReloadFailed(reload),
@@ -130,8 +136,10 @@ impl<'a> RenderOutputFile<'a> {
     }
 
     /// Recreates a deleted output file with its last text, without contacting a node. Returns
-    /// whether the user's `--reload` command has to run. It must not if that command itself moved
-    /// the file away, because that would loop for ever.
+    /// whether the user's `--reload` command has to run.
+    ///
+    /// If that command itself moved the file away, this returns `false`. Otherwise recreating and
+    /// reloading would repeat for ever.
     pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;
@@ -177,8 +185,8 @@ impl<'a> RenderOutputFile<'a> {
         let exit = run(line, &self.args.file, limit, runner)?;
         self.is_reload_due = exit != CliExitCode::DONE;
         self.was_removed_by_reload = self.is_missing();
-        // The reload may have removed the marker file itself, for example by emptying the
-        // directory.
+        // After a successful reload, delete the marker file that says "a reload is pending". It may
+        // be gone already, for example if the reload command has emptied the directory.
         if let (CliExitCode::DONE, Some(mark)) = (exit, mark)
             && let Err(error) = fs::remove_file(&mark)
             && error.kind() != ErrorKind::NotFound
@@ -188,8 +196,9 @@ impl<'a> RenderOutputFile<'a> {
         Ok(exit)
     }
 
-    /// Replaces the regular file with `text` if its content or permissions differ, and `--check`
-    /// accepts the text. Returns the check's exit code.
+    /// Replaces the output file with `text` if the user's `--check` command accepts it. Does
+    /// nothing if the file already has this text and the requested permissions. Returns the exit
+    /// code of `--check`, or success if it did not run.
     fn replace(
         &self,
         text: &[u8],
@@ -243,7 +252,8 @@ impl<'a> RenderOutputFile<'a> {
     /// Writes `text` to a temporary file in the output file's directory, with its final
     /// permissions.
     fn prepare(&self, text: &[u8], mode: u32) -> Result<AtomicFile, CliError> {
-        // Use a hidden name, because the consumer may load every file in the directory.
+        // Start the temporary file's name with a dot. The program that uses the output may load
+        // every visible file in the directory.
         let mut file = AtomicFile::begin_as(".", &self.args.file)?;
         // Write before setting the permissions, because a write may clear the setuid bit.
         file.write(text)?;
@@ -299,8 +309,9 @@ fn run(
     runner.run_with_limit(&child::shell(line), &variables, limit)
 }
 
-/// Returns the path of the marker file that exists while a reload is pending, so that the reload
-/// still happens if `render` is killed and restarted.
+/// Returns the path of the marker file `.NAME.reload` next to the output file. It exists while the
+/// `--reload` command has yet to succeed, so that the reload still happens if `render` is killed
+/// and restarted.
 fn reload_marker(path: &Path) -> PathBuf {
     let name = [".".as_ref(), path.file_name().unwrap_or_default(), ".reload".as_ref()];
     path.with_file_name(name.into_iter().collect::<OsString>())

@@ -20,8 +20,8 @@ pub(super) struct PlainTemplate {
     /// The template, split at the start and end of each `{{#each PREFIX}}` block. A piece with
     /// `Some(prefix)` is the body of a block, and is repeated for each key with that prefix.
     runs: Vec<(Option<String>, Vec<TemplatePart>)>,
-    /// Tags that look like the syntax of another template language, each with its error message.
-    /// The error is raised only if the tag matches no key.
+    /// The `{{...}}` tags that look like another template language's syntax rather than a key or
+    /// prefix. Each has the error to report if no key matches it.
     suspect_tags: Vec<(Selection, String)>,
 }
 
@@ -45,7 +45,8 @@ impl PlainTemplate {
                 rest = after;
                 continue;
             }
-            // In `{{{#each`, the first brace is literal text.
+            // With three braces, as in `{{{#each` or `{{{/each}}`, the first brace is literal text,
+            // and the other two open the tag.
             let inner = after.strip_prefix(b"{").map(<[u8]>::trim_ascii_start).unwrap_or_default();
             if inner.starts_with(b"#each ") || inner.starts_with(b"/each}}") {
                 template.push(TemplatePart::Text([text, b"{"].concat()));
@@ -115,8 +116,8 @@ impl PlainTemplate {
         Ok(None)
     }
 
-    /// Fails for the first tag that looks like another template language and matches no key. If all
-    /// such tags match keys, they are meant as keys, and are not checked again.
+    /// Fails if a `{{...}}` tag looks like another template language's syntax, and matches no key
+    /// in `values`. After one success, the tags count as intended, and later calls check nothing.
     pub(super) fn check_suspect_tags(
         &mut self,
         values: &BTreeMap<Key, Vec<u8>>,

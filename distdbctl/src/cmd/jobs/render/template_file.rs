@@ -87,7 +87,8 @@ impl TemplateFile {
         self.mode
     }
 
-    /// Returns the keys and prefixes that are known to be needed before rendering; none for Jinja.
+    /// Returns the keys and prefixes that the template names. The list is empty for a Jinja
+    /// template, whose keys are known only once it is evaluated.
     pub(super) fn selections(&self) -> Vec<Selection> {
         match &self.language {
             TemplateLanguage::Plain(template) => template.selections(),
@@ -95,7 +96,8 @@ impl TemplateFile {
         }
     }
 
-    /// Renders the template. Also returns the snapshot, which then holds the keys that were read.
+    /// Renders the template, reading its keys through `snapshot`. Returns the text, and `snapshot`,
+    /// which then holds those keys.
     pub(super) fn fill(
         &mut self,
         mut snapshot: LazyKeyValueSnapshot,

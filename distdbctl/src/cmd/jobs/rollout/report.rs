@@ -41,11 +41,12 @@ pub(super) struct RolloutReport {
     #[serde(flatten)]
     records: RolloutRecords,
     processes: Vec<ListedProcess>,
-    /// Whether the newest version of the keys is the one that the rollout has recorded as good.
+    /// Whether the newest version of the rolled-out keys is recorded as `good`, that is, as known
+    /// to work.
     #[serde(skip)]
     is_good: bool,
-    /// The warnings about the rollout, collected from the [`ProgressLook`] of each of its prefixes.
-    /// The next two fields are combined from all prefixes too.
+    /// The warnings about the rollout, from the latest poll ([`ProgressLook`]) of each of its key
+    /// prefixes.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
     #[serde(skip)]
@@ -56,12 +57,14 @@ pub(super) struct RolloutReport {
 
 pub(super) struct RolloutReader {
     name: String,
-    /// Which versions of the keys the rollout had recorded as `good`, `trying` and `failed` when
-    /// this reader was opened.
+    /// The rollout's state when this reader was opened: which version of the keys is known to work
+    /// (`good`), is being tried (`trying`), and has failed (`failed`).
     first_records: RolloutRecords,
-    /// For each key prefix that is rolled out: the access to the rollout's keys, and the tracker of
-    /// its progress. The prefixes are those that the rollout's processes report. Without any such
-    /// report, the prefix is taken from the `good`, `trying` or `failed` record.
+    /// For each key prefix that is rolled out: a reader of the rollout's state in the cluster, and
+    /// the tracker of its progress.
+    ///
+    /// The prefixes are those that the rollout's processes report. If none does, the prefix comes
+    /// from the rollout's `good`, `trying` or `failed` record.
     stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
     opened_at: Instant,
 }
@@ -72,8 +75,8 @@ impl RolloutReader {
     pub(super) fn open(client: &mut CliNodeClient, name: &str) -> Result<Self, CliError> {
         let hello: Hello = client.call(&Request::Hello)?;
         let directory = rollout::directory(name);
-        // List the rollout's keys over the caller's connection, by swapping it in and back out. The
-        // caller may call this repeatedly, and over SSH each new connection costs a login.
+        // Lend the caller's connection to `lister` for one read, instead of opening a new one.
+        // `open` may be called in a polling loop, and over SSH each new connection costs a login.
         let mut lister = LazyKeyValueSnapshot::new(client.another(), &hello);
         std::mem::swap(lister.client(), client);
         let listed = lister.read_apart(&directory, None, None);
@@ -93,9 +96,9 @@ impl RolloutReader {
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
         let mut prefixes: BTreeSet<_> = processes.filter_map(|report| report.runs.prefix).collect();
         if prefixes.is_empty() {
-            // No process reports a prefix, so take it from the rollout's `failed`, `trying` or
-            // `good` record. Even a record that was written in another cluster names the right
-            // prefix.
+            // No process of the rollout has reported its key prefix. Take it from one of the
+            // records that name the `failed`, `trying` or `good` version of the keys. The prefix is
+            // valid even in a record that was copied from another cluster.
             let prefix_in = |name| {
                 let item = items.iter().find(|item| part(item) == name)?;
                 records::parse::<RolloutRecord>(item)?.prefix
@@ -207,7 +210,8 @@ impl RolloutReport {
         }
     }
 
-    /// Builds a table with a row for each process. Scripts get no header, as in earlier releases.
+    /// Builds a table with a row for each process of the rollout. It has a header only if
+    /// `is_for_people`, because scripts expect none.
     pub(super) fn process_table(&self, is_for_people: bool) -> TextOutput {
         let mut rows = self.process_rows();
         let width = rows.iter().map(Vec::len).max().filter(|_| is_for_people);

@@ -8,9 +8,11 @@
 /// Without a limit, a deeply indented field with very many short lines could exhaust the memory.
 const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Indents the YAML lines that continue an open bracket or quote, because the parser refuses them
-/// otherwise. Line numbers don't change. Returns `None` if no line needs it, if too much would be
-/// added, or if a document ends inside brackets or quotes.
+/// Adds indentation to the YAML lines that continue an open bracket or quote, because the parser
+/// refuses them if they are indented too little. Line numbers don't change.
+///
+/// Returns `None` if no line needs more indentation. Also returns `None` if the text would grow too
+/// much, or a document ends inside brackets or quotes.
 pub(super) fn indented(text: &str) -> Option<String> {
     let mut all = String::new();
     let mut open = OpenYamlSyntax::default();
@@ -41,9 +43,11 @@ pub(super) fn indented(text: &str) -> Option<String> {
 struct OpenYamlSyntax {
     brackets: usize,
     quote: Option<u8>,
-    /// Whether the position is inside an unquoted YAML scalar, where a quote is plain text. Unless
-    /// the scalar is within `[...]` or `{...}`, a bracket is plain text too, and the scalar
-    /// continues on lines that are indented deeper than `parent`.
+    /// Whether the scan is inside an unquoted YAML scalar, as in `a: it's [x`. Quotes are plain
+    /// text there.
+    ///
+    /// Outside `[...]` and `{...}`, brackets in such a scalar are plain text too. The scalar then
+    /// continues on lines that are indented deeper than the column `parent`.
     is_in_scalar: bool,
     /// The column of the last YAML field name or list dash outside brackets. The further lines of
     /// its value must be indented deeper than this.

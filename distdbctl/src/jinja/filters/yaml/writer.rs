@@ -10,8 +10,8 @@ use crate::jinja::range;
 /// The longest name of a map's field. A longer one would need YAML's syntax `? name`.
 const NAME_BYTES_MAX: usize = 122;
 
-/// Implements `to_yaml` and `to_nice_yaml`. `step` and `flow` are the defaults of their parameters
-/// `indent` and `default_flow_style`.
+/// Implements the filters `to_yaml` and `to_nice_yaml`. `step` is the default for their argument
+/// `indent`, and `flow` is the default for `default_flow_style`.
 pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Result<Value, Error> {
     let [value, indent, width, sort_keys, style, explicit_start] =
         bind(arguments, "value indent width sort_keys default_flow_style explicit_start")?;
@@ -112,8 +112,8 @@ impl YamlWriter {
         self.scalar(name, None, is_in_flow).map(|()| self.put(":"))
     }
 
-    /// Writes a scalar, quoted if necessary. Without `indent`, it is never folded onto further
-    /// lines.
+    /// Writes a YAML scalar, quoted if necessary. A long one is wrapped, and its further lines
+    /// start at the column `indent`. With `None`, it is never wrapped.
     fn scalar(
         &mut self,
         value: &Value,
