@@ -43,7 +43,8 @@ pub(crate) struct TopArgs {
 /// How often the screen is redrawn, if its contents have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If new data for `top` is this much overdue, the status line warns that the screen is outdated.
+/// If an update of `top` is late by more than this, the status line warns that the screen is
+/// outdated.
 const LATE: Duration = Duration::from_secs(2);
 
 /// The shortest time between two updates of `top`. Each update costs every member a connection
@@ -145,8 +146,9 @@ fn live(
     }
 }
 
-/// Renders one screen, scrolled to line `first`, with the status line `last` at the bottom. Each
-/// line of the screen is overwritten in place, because clearing the screen would flicker.
+/// Renders one screen of `top`. `first` is the scroll position, as a line number, and `last` is the
+/// text of the status line at the bottom. The output overwrites each line in place, because
+/// clearing the screen would flicker.
 fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
@@ -203,7 +205,7 @@ struct TopNodeReport {
     members: Members,
     activity: Activity,
     news: Vec<serde_json::Value>,
-    /// The slow disks and links that the node knows of.
+    /// The node's warnings about slow disks and slow network links.
     #[serde(default)]
     findings: Vec<Fact>,
 }
@@ -217,8 +219,8 @@ struct InspectReply {
 struct ClusterSample {
     /// The `inspect` report of the node that `distdbctl top` is connected to.
     own: TopNodeReport,
-    /// The reports of the members that answered in this update. `before` has those of the previous
-    /// update.
+    /// The `inspect` report of each member that answered in this refresh of `top`. Request rates
+    /// are computed by comparing them with `before`, the reports of the previous refresh.
     reports: BTreeMap<NodeName, TopNodeReport>,
     before: BTreeMap<NodeName, TopNodeReport>,
 }
@@ -226,8 +228,8 @@ struct ClusterSample {
 /// Fetches the reports of all members through the local node.
 struct NodeReportFetcher {
     client: CliNodeClient,
-    /// One connection to the local node for each other member, so that all members are queried
-    /// concurrently.
+    /// One client for each other member, so that `top` can query all members concurrently. Every
+    /// client connects to the local node, which forwards the query.
     others: BTreeMap<NodeName, CliNodeClient>,
     before: BTreeMap<NodeName, TopNodeReport>,
 }

@@ -44,9 +44,9 @@ impl InstanceAddress {
         }
     }
 
-    /// Returns a sort key that gives each client its own order of the addresses (rendezvous
-    /// hashing). The key is the same on every server and after a restart, and does not depend on
-    /// the other instances.
+    /// Returns this address's sort key for `client` (rendezvous hashing). If not all addresses fit
+    /// in a DNS answer, the client gets those with the lowest keys. The key is the same on every
+    /// server and after a restart, and does not depend on the other addresses.
     ///
     /// Loopback clients have the same IP address on all machines, so for them this machine's
     /// `host_name` is hashed, too.

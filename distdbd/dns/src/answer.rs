@@ -53,8 +53,8 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     let code = found.as_ref().map_or_else(|code| *code, |found| found.code);
     let edns = edns.ok().flatten();
     let mut answer = start_response(query, question.as_ref(), code.rcode())?;
-    // Reserve space for the OPT record, which even a truncated response needs (RFC 6891 §7). The
-    // push limit of the `domain` crate is exclusive, hence the `+ 1`.
+    // Limit the response's size, and leave space for the EDNS OPT record: even a truncated response
+    // must have it (RFC 6891 §7). `set_push_limit` takes an exclusive limit, hence the `+ 1`.
     let reserved = if edns.is_some() { OPT_BYTES } else { 0 };
     let offered = edns.as_ref().map_or(0, OptRecord::udp_payload_size);
     answer.set_push_limit(route.bytes_max(offered) + 1 - reserved);
@@ -80,9 +80,9 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     Some(response.finish().into_target())
 }
 
-/// This machine's host name. If not all records fit in an answer, the name is part of the hash that
-/// selects the records for a loopback client. It is read only once, so that the selection stays the
-/// same.
+/// This machine's host name. If not all records fit in an answer, a hash selects which ones a
+/// client gets. For loopback clients the hash includes this name, so that different machines get
+/// different records. The name is read only once, to keep the selection stable.
 static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
 
 /// Warns once that a client without EDNS got a truncated answer. Some can't handle that: musl
@@ -169,8 +169,9 @@ impl<'a> ZoneLookup<'a> {
         let zone = zones.max_by_key(|zone| zone.path.len()).ok_or(OptRcode::REFUSED)?;
         let below = &path[zone.path.len()..];
         let found = zone::find(server.catalog().as_ref().ok_or(OptRcode::SERVFAIL)?, below);
-        // The queried name also exists if we serve a domain below it. NXDOMAIN would tell resolvers
-        // that this domain does not exist either (RFC 8020 §2).
+        // A parent of a served domain counts as existing: `a.example` exists if we serve
+        // `b.a.example`. NXDOMAIN for the parent would make resolvers assume that nothing below it
+        // exists (RFC 8020 §2).
         let exists =
             found.is_some() || server.zones.iter().any(|zone| zone.path.starts_with(&path));
         let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
@@ -212,8 +213,9 @@ impl<'a> ZoneLookup<'a> {
             self.addresses.truncate(self.records_max);
             self.addresses.sort_unstable();
             self.addresses.dedup_by(|address, other| address.host == other.host);
-            // Add the targets' addresses. Those that don't fit are omitted without the truncation
-            // flag (RFC 2181 §9); the sorting makes them the same ones each time.
+            // Add the IP address of each SRV or NS target to the additional section. Addresses that
+            // don't fit are omitted without setting the truncation flag (RFC 2181 §9). The list is
+            // sorted, so the same ones are omitted each time.
             let _ = self.addresses.iter().try_for_each(|address| {
                 let name = self.zone.target(&address.host);
                 address.ip().map_or(Ok(()), |ip| self.write_address(&mut response, name, ip))
@@ -224,10 +226,10 @@ impl<'a> ZoneLookup<'a> {
 
     /// Writes up to `records_max` randomly chosen records to the DNS answer.
     ///
-    /// If they don't all fit, this returns an error, and writes a subset that is always the same
-    /// for one client. HAProxy takes a missing record for a stopped server, so with a random subset
-    /// its servers would keep going down and up. Adding or removing a service instance changes
-    /// about one record of the subset.
+    /// If they don't all fit, this writes a stable subset instead, and returns an error. A given
+    /// client always gets the same subset, and adding or removing a service instance changes only
+    /// about one record of it. HAProxy needs that: it marks a server as down when its record is
+    /// missing, so a random subset would make servers flap.
     fn write_sample(
         &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
@@ -259,9 +261,9 @@ impl<'a> ZoneLookup<'a> {
             let target = || self.zone.target(&address.host);
             match (self.question.qtype(), address.ip()) {
                 (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, address.port, target()))),
-                // Give the NS record a TTL of 0, because it names only this server. In a resolver's
-                // cache, it would replace the parent zone's NS records, which name all servers (RFC
-                // 2181 §5.4.1).
+                // Use a TTL of 0, so that resolvers don't cache this NS record. It names only this
+                // DNS server. If cached, it would replace the parent zone's NS records, which name
+                // all our DNS servers (RFC 2181 §5.4.1).
                 (Rtype::NS, _) => answer.push((name, Ttl::ZERO, Ns::new(target()))),
                 (_, Some(ip)) => self.write_address(answer, name, ip),
                 (_, None) => answer.push((name, ttl, Cname::new(target()))),
@@ -291,9 +293,11 @@ impl<'a> ZoneLookup<'a> {
     }
 }
 
-/// Selects the addresses of a service that answer a DNS query of type `kind`, without duplicates
-/// (RFC 2181 §5). If the service has only host names and `may_alias` is set, an A or AAAA query
-/// gets one of those names, to be sent as a CNAME.
+/// Filters a service's addresses for a DNS query of type `kind`, and removes duplicates (RFC 2181
+/// §5).
+///
+/// A service may have only host names, and no IP addresses. If `may_alias` is set, an A or AAAA
+/// query then gets one of those names, to be sent as a CNAME.
 fn select_addresses(
     mut addresses: Vec<InstanceAddress>,
     kind: Rtype,

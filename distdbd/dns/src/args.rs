@@ -14,8 +14,8 @@ use domain::base::Ttl;
 
 use crate::zone::DnsZone;
 
-/// The timeout of requests to the daemon. If the cluster has no majority at the start, the server
-/// waits this long before it falls back to a stale read.
+/// The timeout of the DNS server's requests to distdbd. At startup, if the cluster has no majority,
+/// the DNS server waits this long and then loads the services with a stale read.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers DNS queries for NAME.service.distdb from the keys of 'distdbctl register'

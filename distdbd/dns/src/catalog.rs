@@ -20,9 +20,12 @@ pub(crate) struct ServiceCatalog {
 }
 
 impl ServiceCatalog {
-    /// Adds or updates the service instance that `key` registers, or removes it if `value` is
-    /// `None`. An instance with an invalid name or address is skipped. In that case, returns the
-    /// reason for a warning, unless the key was already skipped before.
+    /// Adds or updates the service instance that is registered under `key`. A `value` of `None`
+    /// removes the instance.
+    ///
+    /// An instance with an invalid name or address is not served, and this returns the reason, for
+    /// the log. If the key was already invalid, it returns `None`, so that the warning is not
+    /// repeated.
     pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
         let service = service_of(key);
         let was_skipped = self.skipped.remove(key);
@@ -45,9 +48,10 @@ impl ServiceCatalog {
         (!was_skipped).then_some(reason)
     }
 
-    /// Returns the addresses of the service whose DNS name is encoded in `path`. The list is empty
-    /// if there is no such service, but there are services in subdomains of the name. Returns
-    /// `None` if there are neither.
+    /// Looks up a service by its DNS name, which `path` has in the catalog's encoding. Returns:
+    /// - the service's addresses, if the service exists;
+    /// - an empty list, if only services in subdomains of the name exist;
+    /// - `None` otherwise.
     pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<InstanceAddress>> {
         let onwards = (Bound::Included(path), Bound::Unbounded);
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;

@@ -18,13 +18,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// still in contact with the cluster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the DNS server checks whether changed access rules have revealed or hidden service
-/// keys. It checks only if its Unix user may not read all services.
+/// How often the DNS server checks whether a change of the access rules has altered which service
+/// keys it may read. The check is skipped while the server's Unix user may read all services.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// How long the DNS server waits for outstanding watch events before it compares its copy of the
-/// service keys with the node's checksum. If an event arrives later, the checksums differ, and the
-/// services are reloaded needlessly.
+/// The DNS server verifies its copy of the service keys against a checksum from the node. It first
+/// waits this long for watch events that are still on their way. An event that arrives even later
+/// only causes a needless reload.
 const EVENT_WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(client: &Client, server: &DnsServer) {
@@ -39,16 +39,16 @@ pub(crate) fn run(client: &Client, server: &DnsServer) {
     }
 }
 
-/// Loads the catalog, and applies changes until an error occurs. A watch survives restarts of the
-/// daemon, but fails after a compaction or a restore.
+/// Loads the services, and keeps them up to date with a watch. Returns only on an error. The watch
+/// survives restarts of distdbd, but fails after a compaction or a restore from a backup.
 fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
     if server.catalog().is_none() {
         load(client, server, |_| {})?; // Unlike a watch, this works without a majority.
     }
     loop {
-        // Find out whether this Unix user may read all services. A list or watch of the prefix
-        // can't tell, because it silently omits unreadable keys. A watch of the single key
-        // `services/` can: it is denied as soon as any service may be hidden.
+        // Test whether this process's Unix user may read all services, by watching the single key
+        // `services/`. That watch is denied if access rules may hide any service. A list or watch
+        // of the whole prefix would not tell: it silently omits unreadable keys.
         match client.watch(Watch::key(PREFIX)) {
             Ok(sentinel) => follow_all(client, server, sentinel)?,
             Err(error) if error.code() == Some(ErrorCode::Denied) => {
@@ -59,9 +59,11 @@ fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
     }
 }
 
-/// Loads all services into the catalog, and keeps applying their changes. `sentinel` is a watch
-/// that is allowed only while this Unix user may read all services. Returns `Ok` when it fails, so
-/// that the caller checks the permissions again.
+/// Loads all services, and keeps applying their changes. This is for a Unix user that may read all
+/// services.
+///
+/// `sentinel` is a watch that fails when the user loses that permission. This function then returns
+/// `Ok`, and the caller checks the permissions again.
 fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Result<(), Error> {
     let revision = load(client, server, |_| {})?;
     let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
@@ -73,9 +75,12 @@ fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Res
     }
 }
 
-/// Loads the services that this Unix user may read into the catalog, and keeps applying their
-/// changes. To detect changed access rules, it periodically compares the keys with a checksum from
-/// the node. Returns `Ok` if the comparison fails, so that the caller reloads the services.
+/// Loads the readable services, and keeps applying their changes. This is for a Unix user that may
+/// read only some services.
+///
+/// A watch does not report that new access rules hide or reveal keys. So the loaded keys are
+/// periodically compared with a checksum from the node. Unless they match, this returns `Ok`, and
+/// the caller reloads the services.
 fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     let mut keys = VisibleKeys::default();
     let revision = load(client, server, |entry| keys.on_listed(entry))?;
@@ -93,9 +98,9 @@ fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     }
 }
 
-/// Whether `keys`, the DNS server's copy of the service keys, has the same checksum as the readable
-/// service keys on the node. Before comparing, this brings the copy up to the revision of the
-/// node's checksum, with the events from `watcher`.
+/// Whether `keys`, the DNS server's copy of the service keys, matches a checksum that the node
+/// computes. The checksum is for one revision, so events from `watcher` are first applied to bring
+/// the copy up to that revision.
 fn visible_keys_match(
     client: &Client,
     server: &DnsServer,
@@ -149,8 +154,8 @@ fn load(
     mut on_listed: impl FnMut(&Entry),
 ) -> Result<u64, Error> {
     let list = match client.list(PREFIX) {
-        // If the normal read fails on the first load, read the node's own copy, which may be stale.
-        // Don't do that on a reload: it could replace the services with older data.
+        // The linearizable read has failed, and no services are loaded yet, so fall back to a stale
+        // read. Once services are loaded, a stale read could replace them with older data.
         Err(error) if error.code().is_some() && server.catalog().is_none() => {
             client.list(Range::prefix(PREFIX).stale())?
         }

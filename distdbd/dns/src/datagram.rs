@@ -41,8 +41,9 @@ pub(crate) fn exchange(
     let length = received.bytes;
     let peer = received.address?;
     let info = received.cmsgs().ok()?.next()?;
-    // Reply with interface index 0, so that the routing table picks the interface: routes may be
-    // asymmetric. Only a link-local IPv6 address keeps its interface.
+    // Send the reply from the address that received the query, but let the routing table pick the
+    // interface (index 0), because routes may be asymmetric. A link-local IPv6 address is the
+    // exception: it is valid only on its own interface.
     let (v4, v6);
     let (client, server, source) = if let ControlMessageOwned::Ipv4PacketInfo(info) = info {
         v4 = in_pktinfo { ipi_ifindex: 0, ..info };

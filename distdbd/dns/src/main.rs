@@ -71,7 +71,8 @@ fn start() -> ExitCode {
     let sources =
         variables.sources(&message).map(|sources| format!(" ({sources})")).unwrap_or_default();
     logging::last_words(&format!("distdb-dns: {message}{sources}\n"));
-    // A missing address counts as temporary, because the interface may get it later.
+    // If no network interface has the listen address yet, one may get it later. So exit with the
+    // code for a temporary failure, after which systemd restarts the server.
     let is_early = |cause: &io::Error| cause.kind() == io::ErrorKind::AddrNotAvailable;
     if error.downcast_ref().is_some_and(is_early) { UNREADY } else { MISCONFIGURED }.into()
 }
@@ -122,8 +123,8 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
     notify(&[NotifyState::Ready]);
     tokio::select! {
         signal = signals.next() => tracing::info!(signal, "stopping"),
-        // A task ends only by panicking. Abort, or the other tasks might keep serving a catalog
-        // that is no longer updated.
+        // These tasks run for ever, so one that ends has panicked. Abort the process: otherwise it
+        // might keep answering queries from a service list that is no longer updated.
         _ = tasks.join_next() => std::process::abort(),
     }
     notify(&[NotifyState::Stopping]);

@@ -45,8 +45,9 @@ impl DnsRoute {
     }
 }
 
-/// Whether `ip` is not routed on the Internet. Only such clients get large UDP responses, so that a
-/// forged query can't direct those at a host on the Internet.
+/// Whether `ip` is a private address, which is not routed on the Internet. Only private clients get
+/// large UDP responses. This keeps an attacker from using a forged source address to flood an
+/// Internet host with them (DNS amplification).
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {

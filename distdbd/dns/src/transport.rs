@@ -26,7 +26,8 @@ const CONNECTIONS_MAX: usize = 256;
 /// sending single bytes (RFC 7766 §6.2.3).
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How many ports to try for port 0. The port that the kernel picks for TCP may be in use for UDP.
+/// How many times to try binding if the listen port is 0 (any free port). DNS needs the same port
+/// for TCP and UDP, but the port that the kernel picks for TCP may be taken for UDP.
 const FREE_PORT_TRIES: usize = 16;
 
 /// Binds `address` for UDP and TCP, and adds the serving tasks to `tasks`. Returns the address with

@@ -23,8 +23,8 @@ pub(crate) struct KeysChecksum {
 }
 
 impl KeysChecksum {
-    /// Requests the checksum from the node. Returns `None` if the request fails, or the node can't
-    /// compute one.
+    /// Asks the node for the checksum of all service keys that the DNS server may read. Returns
+    /// `None` if the request fails, or the node can't compute a checksum.
     pub(crate) fn request(client: &Client) -> Option<Self> {
         let mut scan = Scan::new(Span::prefix(PREFIX));
         scan.checksum = Some(0);
@@ -38,8 +38,9 @@ impl KeysChecksum {
 #[derive(Debug, Default)]
 pub(crate) struct VisibleKeys {
     items: BTreeMap<Key, Item>,
-    /// The first revision whose keys in `items` still lack their version and lease. Watch events
-    /// don't carry these fields, so they must be fetched before a checksum is computed.
+    /// Keys in `items` that were written at or after this revision lack their version and lease,
+    /// because watch events don't carry those. They must be fetched before a checksum is computed.
+    /// `None` if no key lacks them.
     incomplete_from: Option<u64>,
 }
 
@@ -74,8 +75,10 @@ impl VisibleKeys {
     }
 
     /// Fetches the version and lease, as of `revision`, of each key that a watch event has updated.
-    /// The checksum covers these fields, but events don't carry them. No key is added and no value
-    /// is changed, so the copy still matches what the DNS server serves.
+    /// The checksum needs these fields, but events don't carry them.
+    ///
+    /// Keys and values are left as they are, because the checksum must verify what the DNS server
+    /// actually serves.
     fn fetch_missing_metadata(&mut self, client: &Client, revision: u64) -> Result<(), Error> {
         let Some(from) = self.incomplete_from else { return Ok(()) };
         let mut scan = Scan::new(Span::prefix(PREFIX));
@@ -93,8 +96,9 @@ impl VisibleKeys {
         Ok(())
     }
 
-    /// Adds a key and its value to this copy of the service keys. Returns `None` if either is
-    /// invalid. The copy then no longer matches the node's checksum, which only causes a reload.
+    /// Adds a key and its value to the DNS server's copy of the service keys. Returns `None`, and
+    /// adds nothing, if either is invalid. That is harmless: the next checksum comparison fails,
+    /// and the services are reloaded.
     fn insert(&mut self, key: &str, value: &[u8]) -> Option<&mut Item> {
         let key = Key::try_from(key).ok()?;
         let value = Value::try_from(value.to_vec()).ok()?;

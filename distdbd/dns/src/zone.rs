@@ -8,8 +8,8 @@ use domain::base::{Name, NameBuilder};
 use crate::address::{InstanceAddress, InstanceHost};
 use crate::catalog::{self, ServiceCatalog};
 
-/// The maximum length of a served domain. It leaves enough of a name's 255 bytes for the prefix
-/// that encodes an IPv6 address in an SRV target.
+/// The maximum length of a served domain. A DNS name may have 255 bytes, and SRV targets have the
+/// form `HEX.addr.DOMAIN`, where `HEX` takes 32 bytes for an IPv6 address.
 const DOMAIN_BYTES_MAX: usize = 200;
 
 /// A domain that the server answers for.
@@ -32,9 +32,9 @@ impl DnsZone {
         Ok(Self { path: path.ok_or(wrong)?, name: text.parse().map_err(|_| wrong)? })
     }
 
-    /// Returns the target name for an SRV or NS record. For an IP address, that is
-    /// `HEX.addr.DOMAIN`. This name encodes the address, so it still resolves after the instance is
-    /// gone.
+    /// Returns the host name to put in an SRV or NS record. Such a record can't hold an IP address,
+    /// so an address is encoded as the name `HEX.addr.DOMAIN`. That name resolves without a lookup,
+    /// even after the service instance is gone.
     pub(crate) fn target(&self, host: &InstanceHost) -> Name<Bytes> {
         let digits = match host {
             InstanceHost::Ip(IpAddr::V4(ip)) => format!("{:08x}", ip.to_bits()),
@@ -49,11 +49,11 @@ impl DnsZone {
     }
 }
 
-/// Looks up the addresses of a DNS name. `path` is the encoded name without the served domain.
-/// Returns `None` (NXDOMAIN) if the name does not exist.
+/// Looks up the addresses of a DNS name. `path` has the name's labels from right to left, without
+/// the served domain. Returns `None` (NXDOMAIN) if the name does not exist.
 ///
-/// A name that has subdomains but no addresses yields an empty list. After NXDOMAIN, resolvers
-/// would assume that the subdomains don't exist either (RFC 8020 §2).
+/// A name that has only subdomains gives an empty list, not `None`. NXDOMAIN would make resolvers
+/// assume that the subdomains don't exist either (RFC 8020 §2).
 pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
@@ -63,8 +63,9 @@ pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<Instance
     }
 }
 
-/// Looks up a name of the form `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG`,
-/// which stands for the service `TAG.NAME`.
+/// Looks up a service by an SRV-style DNS name:
+/// - `_NAME._tcp` and `_NAME._udp` (RFC 2782) mean the service `NAME`;
+/// - `_NAME._TAG`, as in Consul, means the service `TAG.NAME`.
 fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     let ([b'_', tag @ ..], rest) = split(path)? else { return None };
     let tag = Some(tag).filter(|tag| !matches!(*tag, b"tcp" | b"udp"));

@@ -2,9 +2,11 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The most jobs that one `CpuQueue` runs at a time. This must be less than `BURST` in
-/// `login_limits.rs`: a login in progress counts as failed, so more concurrent logins would trigger
-/// the rate limit.
+/// The most jobs that one `CpuQueue` runs at a time.
+///
+/// Keep this below `BURST` in `login_limits.rs`, the number of failed logins allowed before
+/// throttling. Logins run in these queues, and each counts as failed until it finishes. With more
+/// at a time, correct logins would be throttled.
 const THREADS_MAX: usize = 8;
 
 /// A first-come, first-served queue for CPU-heavy work. It has half as many permits as there are

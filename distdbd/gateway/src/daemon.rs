@@ -36,8 +36,9 @@ pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 /// a delay, because the daemon reports its status without waiting for either.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long the gateway keeps its port open while the node catches up with the leader, for example
-/// after a partition. During this time, the node is treated as merely having no leader.
+/// How long the gateway keeps serving clients while its node is catching up with the leader, for
+/// example after a partition. Until then, it acts as if the node had no leader. If catching up
+/// takes longer, the gateway closes its port.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
 /// The delay before another attempt to publish the gateway's client URLs.
@@ -48,28 +49,31 @@ const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 /// off.
 const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
 
-/// The id of the request that the daemon answers when it begins to stop. The gateway's other
-/// requests on the same connection have no id.
+/// The id of a long-poll request that the daemon answers only when it begins to shut down. No other
+/// request on the monitoring connection has an id, so this identifies the answer.
 const STOP_NOTICE: u64 = 1;
 
-/// The connection on which the gateway monitors a serving daemon. A daemon that is told to stop
-/// waits until this connection is dropped.
+/// The connection on which the gateway polls distdbd's status. It also delays the daemon's
+/// shutdown: a stopping daemon keeps serving for a short time, unless the gateway has dropped this
+/// connection.
 #[derive(Debug)]
 pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
-    /// Whether the daemon accepts requests in binary frames. The gateway also uses this to
-    /// recognize an older daemon, which counts each watch towards its limit of open requests.
+    /// Whether the daemon accepts requests in the binary frame format, as well as JSON lines.
+    /// `false` also identifies an older daemon, which counts each watch towards its limit of open
+    /// requests.
     pub(crate) has_frames: bool,
     pub(crate) has_binary_keys: bool,
     /// Whether requests must name their etcd user, so that the daemon checks that user's
     /// permissions.
     pub(crate) has_auth: bool,
-    /// Whether the daemon is an agent, which has no client URLs to publish.
+    /// Whether the daemon is an agent: it stores no keys, and only relays requests to a cluster
+    /// member. An agent is not in the member list, so the gateway publishes no client URLs for it.
     pub(crate) is_agent: bool,
-    /// When the node, back in contact with a leader, began to catch up with it; `None` if the node
-    /// is not catching up.
+    /// When the gateway first saw that the node is catching up with the leader, for example after a
+    /// partition. `None` while the node is not catching up.
     returned_at: Option<Instant>,
 }
 
@@ -99,16 +103,16 @@ impl DaemonConnection {
         daemon.has_binary_keys =
             hello.features.iter().any(|feature| feature == common::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
-        // From cluster version 3 on, etcd users may exist, so requests must name their user. That
-        // holds even if this daemon is too old to check users: it then refuses the requests,
-        // instead of serving them unchecked.
+        // Requests must name their etcd user if the daemon can check users, or if the cluster may
+        // have users (version 3 or later). In the second case, this daemon may be too old to check
+        // them. It then refuses such requests, which is safer than serving them unchecked.
         daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
             || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))
     }
 
-    /// Waits until the node has applied all committed writes. A daemon of 0.3.0 reports that it is
-    /// ready before then.
+    /// Waits until the node has applied all committed writes, by doing a linearizable read. This is
+    /// needed for distdbd 0.3.0, which reports that it is ready before it has caught up.
     async fn catch_up(&mut self) -> Result<(), Error> {
         use ErrorCode::{Denied, ModeMismatch, UnknownOp};
         match self.read(Read::Linearizable).await {
@@ -117,8 +121,8 @@ impl DaemonConnection {
         }
     }
 
-    /// Waits until the daemon closes the connection. If the daemon announces that it is stopping,
-    /// this sets the deadline for writes in `node`.
+    /// Waits until the daemon closes the connection. If the daemon announces its shutdown
+    /// meanwhile, this sets `node.writes_until`, the time after which the gateway refuses writes.
     pub(crate) async fn ended(&mut self, node: &NodeHandle) {
         loop {
             if self.is_stopping {
@@ -144,8 +148,8 @@ impl DaemonConnection {
         loop {
             let status = match self.status().await {
                 Ok(status) => status,
-                // The gateway's clients have used up the requests that the daemon allows this Unix
-                // user. The daemon is still serving, so poll again.
+                // The daemon limits the open requests of each Unix user, and the gateway's clients
+                // have reached that limit. The daemon is still healthy, so poll again.
                 Err(error) if error.code() == Some(ErrorCode::Overloaded) => {
                     sleep(POLL_EAGER).await;
                     continue;
@@ -165,9 +169,10 @@ impl DaemonConnection {
         }
     }
 
-    /// Fetches the daemon's status. Fails if the daemon no longer serves clients. A daemon without
-    /// a leader still counts as serving if it answers stale reads, which a member that was removed
-    /// from the cluster does not.
+    /// Fetches the daemon's status. Fails if the daemon can no longer serve clients.
+    ///
+    /// Having no leader is not a failure, as long as the daemon answers a stale read. That test
+    /// tells an election from a member that was removed from the cluster, which refuses the read.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.request(Request::Status).await?;
         let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
@@ -197,9 +202,11 @@ impl DaemonConnection {
         let _ = self.writer.write_all(&call.to_line()).await;
     }
 
-    /// Reads the daemon's next line. Returns `None` if the line answers the `stopping` request,
-    /// which waits for the daemon to begin its shutdown. Only a successful answer sets
-    /// `is_stopping`, because distdbd 0.3.0 refuses that request.
+    /// Reads the next line from the daemon. Returns `None` if the line answers the gateway's
+    /// long-poll for the daemon's shutdown.
+    ///
+    /// A successful answer to that long-poll sets `is_stopping`. An error does not, because distdbd
+    /// 0.3.0 does not know the request and refuses it.
     async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let line = self.lines.next().await.map_err(|_| closed())?;
         if id_of(&line) != Some(STOP_NOTICE) {
@@ -226,8 +233,8 @@ impl DaemonConnection {
     }
 }
 
-/// Whether the node is not ready although it knows a leader, or is not ready and has stalled. The
-/// cause is then the node's own state rather than an election, so another member may serve clients
+/// Whether the node is not ready because of a problem of its own, rather than an election. That is
+/// so if it knows a leader, or reports that it has stalled. Another member may then serve clients
 /// better.
 pub(crate) fn is_unfit(status: &Status) -> bool {
     !status.ready && (status.leader.is_some() || status.progress == Some(MemberProgress::Stalled))

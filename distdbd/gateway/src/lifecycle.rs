@@ -34,8 +34,9 @@ use crate::tls::ReloadingTls;
 /// After the gateway or its daemon is told to stop, calls in progress get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// When the daemon stops being ready, calls in progress get this long to finish. Writes may still
-/// succeed, because the daemon can forward them to the leader, but reads would hang.
+/// When the daemon becomes unready, the gateway closes its port, and gives calls in progress this
+/// long to finish. Writes may still succeed, because the daemon can forward them to the leader. The
+/// time is short because reads would only hang.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// After the connection to the daemon is lost, streams get this long to notify their clients.
@@ -47,8 +48,9 @@ const ACCEPT_QUEUE: u32 = 4_096;
 /// The default of `--max-watches`.
 const WATCHES_MAX: usize = 131_072;
 
-/// The default of `--max-watches` if the daemon counts watches towards its `--user-limit`. That
-/// limit is 4,096 connections and requests by default, and some must remain for other calls.
+/// The default of `--max-watches` if the daemon counts each watch towards its `--user-limit`. That
+/// limit allows a Unix user 4,096 connections and requests by default. This value leaves a quarter
+/// of them for other calls.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
 /// Why the gateway can't run. The exit codes are those of `distdbd`.
@@ -172,8 +174,8 @@ async fn serve_node(
     connections.shutdown().await;
 }
 
-/// Logs that the port closes because of the daemon's `error`. Returns how long calls in progress
-/// get to finish.
+/// Logs that the gateway closes its client port because the daemon stopped serving, with `error` as
+/// the cause. Returns the grace period for calls in progress.
 fn report_loss(error: &Error) -> Duration {
     metrics::DAEMON_LOSSES.add(1);
     if error.code() == Some(ErrorCode::ShuttingDown) {
@@ -184,8 +186,9 @@ fn report_loss(error: &Error) -> Duration {
     if error.code() == Some(ErrorCode::NotReady) { STALL_GRACE } else { LOSS_GRACE }
 }
 
-/// Waits until the daemon is ready. On the first connection (`is_first`), a wrong configuration or
-/// denied access is an error instead of a reason to wait.
+/// Connects to the daemon, and retries until it is ready. At the gateway's startup (`is_first`), a
+/// configuration error or denied access fails at once. On a reconnect, these errors are retried,
+/// too.
 async fn await_daemon(
     config: &Config,
     is_first: bool,
@@ -234,8 +237,9 @@ fn settings(
     let mut client_urls = args.advertise.clone();
     if client_urls.is_empty() {
         let scheme = if args.cert.is_some() { "https" } else { "http" };
-        // Clients can't connect to a wildcard address. Advertise the host at which peers reach this
-        // node instead, since clients can probably reach that, too.
+        // If the gateway listens on a wildcard address such as 0.0.0.0, clients can't dial that.
+        // Advertise the host of this node's peer address instead, which clients can probably reach,
+        // too.
         let of_peers = status.address.rsplit_once(':').filter(|_| address.ip().is_unspecified());
         client_urls.push(match of_peers.map(|(host, _)| host).or(args.listen_name.as_deref()) {
             Some(host) => format!("{scheme}://{host}:{}", address.port()),

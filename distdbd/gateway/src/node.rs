@@ -41,8 +41,8 @@ use crate::wire::read_budget::ReadMemoryBudget;
 /// default timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long a call waits for this node to catch up with the leader, if the call can also be served
-/// from the node's older state.
+/// How long a call waits for a lagging node to catch up with the leader. After that, the call
+/// continues with the node's local, possibly stale state.
 pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The gateway's settings, from its flags and from the features of the daemon.
@@ -56,12 +56,14 @@ pub(crate) struct GatewaySettings {
     pub(crate) token_ttl: Duration,
     pub(crate) txn_ops_max: usize,
     pub(crate) watches_max: usize,
-    /// The most Lock and Election calls that may wait at a time. Each waits on a watch that has its
-    /// own connection to the daemon, and also counts towards `watches_max`.
+    /// The most Lock and Election calls that may be blocked at a time. The limit exists because
+    /// each blocked call holds a watch with its own connection to the daemon. Those watches also
+    /// count towards `watches_max`.
     pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
-    /// Whether the daemon supports `continues` in `watch_range`. With that field, a watch that was
-    /// just paused for a slow client can resume at a revision that was compacted recently.
+    /// Whether the daemon lets an interrupted watch resume at a revision that was just compacted
+    /// (the field `continues` of `watch_range`). The gateway uses that for watches that it has
+    /// paused because their client read too slowly.
     pub(crate) may_continue: bool,
     /// Whether the daemon accepts binary keys and ranges in bytes.
     pub(crate) has_binary_keys: bool,
@@ -78,11 +80,13 @@ pub(crate) struct NodeHandle {
     term: AtomicU64,
     revision: AtomicU64,
     cluster_version: AtomicU32,
-    /// Whether the daemon refused the last request that stores data because of the quota.
+    /// Whether the most recent write that stores data has failed because the storage quota was
+    /// exceeded.
     was_quota_refused: AtomicBool,
-    /// The connections to the daemon, one for each kind of request (see [`lane_of`]). The daemon
-    /// stops reading a connection that has many long answers pending, so on a shared connection one
-    /// kind could block the others.
+    /// Separate connections to the daemon for different kinds of request, such as lists, lease
+    /// renewals and writes; [`lane_of`] picks one. The daemon stops reading from a connection while
+    /// many long answers are pending on it. With a single connection, large lists could thus block
+    /// all other requests.
     lanes: [Client; 6],
     puts: PendingBatches<PlainPut>,
     reads: PendingBatches<Scan>,
@@ -131,9 +135,9 @@ impl NodeHandle {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// Updates the Raft term that etcd response headers report, but only if the node's data
-    /// `is_current`. Patroni trusts any response that has the latest term, so a lagging node must
-    /// keep reporting its old term.
+    /// Updates the Raft term that the gateway puts in etcd response headers, unless the node's data
+    /// may be stale (`is_current` is `false`). Clients such as Patroni treat a response with the
+    /// latest term as up to date. So a lagging node must keep reporting its old term.
     pub(crate) fn note_term(&self, term: u64, is_current: bool) {
         if is_current {
             self.term.fetch_max(term, Ordering::Relaxed);
@@ -175,9 +179,11 @@ impl NodeHandle {
         self.header(self.revision())
     }
 
-    /// Whether the disk or the quota is full. The daemon refuses a write that would exceed the
-    /// quota, so after a refusal the quota counts as full if less than the longest value still
-    /// fits.
+    /// Whether the node's disk or storage quota is full.
+    ///
+    /// The daemon refuses a write that would exceed the quota, so usage may never quite reach it.
+    /// After such a refusal, the quota therefore counts as full unless a value of the maximum size
+    /// would still fit.
     pub(crate) fn lacks_space(&self, status: &NodeStatus) -> bool {
         let margin =
             if self.was_quota_refused.load(Ordering::Relaxed) { RAFT_VALUE_BYTES_MAX } else { 0 };
@@ -204,8 +210,9 @@ impl NodeHandle {
         Ok([waiter, self.admit_watch()?])
     }
 
-    /// Returns the daemon client for health probes, and for the watches on which locks and
-    /// elections wait. The client opens a separate connection for each watch.
+    /// Returns a plain client for the daemon. It is used for health probes, and for the watches
+    /// that blocked Lock and Election calls wait on. Each of those watches opens its own
+    /// connection.
     pub(crate) fn client(&self) -> &Client {
         &self.lanes[0]
     }
@@ -260,9 +267,11 @@ impl CallContext {
         self.send(request).await
     }
 
-    /// Sends a request while the last known cluster version does not support binary keys. The
-    /// cluster may have been upgraded since, which only the leader knows. So the request is first
-    /// sent unchanged. If that fails with a version error, it is rewritten to use text keys.
+    /// Sends a request when the cluster, as far as the gateway knows, is too old for binary keys.
+    ///
+    /// The cluster may have been upgraded in the meantime, and only the leader can tell. So if the
+    /// local daemon supports binary keys, the request is first sent unchanged. After a version
+    /// error, it is converted to UTF-8 keys and sent again.
     async fn request_of_old_cluster<R: DeserializeOwned>(
         &self,
         request: Request,
@@ -299,8 +308,9 @@ impl CallContext {
             self.node.was_quota_refused.store(is_refused, Ordering::Relaxed);
         }
         let (reply, _) = outcome?;
-        // Record the reply's Raft term and revision. Outside raft mode a reply has no term; both
-        // are then taken as 0, which leaves the recorded values unchanged.
+        // Remember the reply's Raft term and revision, for later response headers. A reply about
+        // keys that Raft does not replicate has no term. Both numbers are then 0, which changes
+        // nothing, because the remembered values only grow.
         let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
         self.node.note_term(term, reply.header.served != Some(Served::Stale));
         self.node.note_revision(revision);
@@ -322,7 +332,8 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    // Rule out `Denied` first, because converting that error to a `Status` logs a warning.
+    // A `Denied` error never maps to `Unavailable`. Test for it first anyway, because
+    // `Status::from` would log a warning for it.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 

@@ -62,8 +62,11 @@ impl PasswdArgs {
     }
 }
 
-/// Returns the etcd user's stored bcrypt hash if the new `password` equals the current one. The
-/// caller stores that hash again, because a hash with a new salt would make concurrent logins fail.
+/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password, and
+/// `None` otherwise.
+///
+/// This lets `passwd` keep the old hash when the same password is set again. A fresh hash would
+/// have a new salt, and logins in progress with the old salt would fail.
 async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<String> {
     let ask = async |question| {
         let call = Call::new(Request::EtcdAuth(AuthQuery::new(question)));
@@ -77,8 +80,8 @@ async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<Stri
         .map(|_| hash)
 }
 
-/// Chooses the exit code of a failure, from the manual's table. `None` means that the input was
-/// wrong, as opposed to an error from the daemon.
+/// Returns the exit code of a failed `passwd` command, as listed in the manual. `error` is the
+/// error from the daemon, or `None` if the user's input was wrong.
 fn exit_code(error: Option<&Error>) -> u8 {
     match error.map(|error| (error.applied(), error.code())) {
         None => 2,

@@ -31,9 +31,12 @@ pub(crate) fn hash_again(password: &str, salt: &str) -> Option<String> {
     (password.len() <= BYTES_MAX).then(|| hash_like(password, Some(salt)))
 }
 
-/// Hashes a password with the cost and salt in `start`, the beginning of a stored hash. If `start`
-/// is missing or invalid, this uses the default cost and a random salt, so that a login's duration
-/// does not reveal whether the user exists.
+/// Hashes a password with the same cost and salt as a stored bcrypt hash. `start` is the prefix of
+/// that hash, which holds both.
+///
+/// If `start` is `None` or invalid, as for an unknown user, the password is still hashed, with the
+/// default cost and a random salt. So the duration of a login does not reveal whether the user
+/// exists.
 pub(crate) fn hash_like(password: &str, start: Option<&str>) -> String {
     let known = start.and_then(|start| parse(&format!("{start:.<HASH_BYTES$}")));
     let (cost, salt) =

@@ -75,8 +75,8 @@ macro_rules! messages {
                     (length > chunked::PIECE_BYTES).then_some(length)
                 }
 
-                // `#[inline]` makes rustc generate this function only where it is used. Only the
-                // response messages use it.
+                // `#[inline]` is here to save code, not time: rustc then generates `split` only for
+                // the message types that call it, which are the responses.
                 #[inline]
                 fn split(self, to: &mut chunked::ChunkedProtobufEncoder) -> chunked::ProtobufEncodeFuture<'_> {
                     Box::pin(async move {

@@ -60,11 +60,12 @@ const CALLS_MAX: u16 = 16_384;
 /// gateway has not read.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
-/// The HTTP/2 flow-control window of a connection.
+/// The HTTP/2 flow-control window of a whole connection.
 ///
-/// `h2` closes a connection that has more than one short unread frame per 512 bytes of this window.
-/// The window is therefore so large that, in a burst of short messages, the stream's own window
-/// fills first. A stream's window holds 35,000 lease renewals, or 105,000 empty messages.
+/// It is this large because `h2` derives another limit from it: `h2` closes a connection that has
+/// more than one small unread frame per 512 bytes of window. With this size, a burst of small
+/// messages fills the stream's window first, which merely makes the client wait. A stream's window
+/// holds 35,000 lease renewals, or 105,000 empty messages.
 const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
 /// The memory limit for the unsent messages of all streaming calls. Above it, streams produce no
@@ -77,9 +78,9 @@ const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an HTTP/1 client may still send one more request after the port has closed; the
-/// response then ends the connection. HTTP/1 has no GOAWAY, so closing an idle connection at once
-/// could race with a request.
+/// After the gateway has closed its port, an idle HTTP/1 connection stays open this long for one
+/// last request. HTTP/1 has no GOAWAY, so closing at once could cut off a request that is already
+/// on its way. The response to that request closes the connection.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// TCP keepalive detects within two minutes that the machine of an idle client, such as a watcher,
@@ -119,8 +120,9 @@ struct ClientConnection {
     /// Cancelling this token closes the connection at once, to free responses that the client does
     /// not read.
     evicted: Arc<CancellationToken>,
-    /// Notified on each HTTP/2 request. At shutdown, this tells HTTP/2 connections, which get a
-    /// GOAWAY at once, from HTTP/1 connections, which get time for a last request.
+    /// Notified on each HTTP/2 request, so that the shutdown code can tell which protocol the
+    /// connection uses. An HTTP/2 connection gets a GOAWAY at once. An HTTP/1 connection stays open
+    /// briefly for a last request.
     uses_http2: Notify,
 }
 
@@ -139,8 +141,8 @@ impl SharedServerState {
             .max_send_buf_size(64 * 1024)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        // Allow two descriptors per client: one that waits for a lock also needs a connection to
-        // the daemon.
+        // Budget two file descriptors per client: its own connection, and the connection to the
+        // daemon that it needs while it waits for a lock.
         let pairs = usize::try_from(files_max.saturating_sub(RESERVED_FILES) / 2);
         Self {
             http,
@@ -160,8 +162,9 @@ impl SharedServerState {
         }
     }
 
-    /// Creates the memory budget for reads that span several pages. The budget also pauses those
-    /// reads while this server has too many unsent responses.
+    /// Creates the memory budget for range reads that span several pages. It is linked to this
+    /// server's count of unsent response bytes, so that those reads also pause while clients are
+    /// slow to read.
     pub(crate) fn read_budget(&self) -> ReadMemoryBudget {
         ReadMemoryBudget::new(Arc::clone(&self.answers))
     }

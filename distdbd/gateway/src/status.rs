@@ -155,8 +155,8 @@ impl From<Error> for Status {
             ErrorCode::Quota => Self::NO_SPACE,
             ErrorCode::Corrupt => Self::CORRUPT,
             ErrorCode::Denied => {
-                // Rate-limit the warnings about denied administrative calls separately. Otherwise
-                // frequent denials of ordinary calls could suppress them.
+                // Log the denial. Administrative calls have their own log rate limit, so that a
+                // flood of denied ordinary calls can't hide their warnings.
                 let warning = if lacks_admin(&error) { &ADMIN_DENIED } else { &DENIED };
                 let advice = advice_on_denial(&error);
                 warning.log_without_client(advice.as_deref().unwrap_or(error.message()));

@@ -188,8 +188,8 @@ impl TlsFileSet<PemFile> {
         };
         let builder = builder.with_crls(crl.revocation_lists(ca));
         let name = &crl.name;
-        // As in etcd, an authority does not need a revocation list, and an outdated list still
-        // applies.
+        // As in etcd, accept a client whose certificate authority has no revocation list. Also keep
+        // using a revocation list after it has expired.
         let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
             anyhow!(
                 "{name} is no complete revocation list of version 2, in PEM or DER; make one with \

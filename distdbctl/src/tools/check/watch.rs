@@ -32,7 +32,8 @@ use crate::tools::check::writer::{self, RecordedWrite};
 /// How often an idle watch reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The delay before a retry, and the longest wait between two checks of whether the run is over.
+/// How long the watch check pauses before it retries a failed write or watch. An idle watch also
+/// wakes this often, to see whether the check has ended.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
@@ -82,8 +83,8 @@ fn inconclusive(why: &str) -> CheckFindings {
     }
 }
 
-/// Returns the revision from which the check's watches start. It is no later than the next write,
-/// so they miss none. Returns `None` if no node answers a read.
+/// Returns the store's current revision plus one. The watches under test start there, so they miss
+/// none of the test's writes. Returns `None` if no node answers a read.
 fn revision(run: &CheckRun) -> Option<u64> {
     let mut wire = run.wire();
     (0..run.nodes.len()).find_map(|node| {
@@ -96,8 +97,8 @@ fn revision(run: &CheckRun) -> Option<u64> {
     })
 }
 
-/// Makes the check's last write, and returns its revision, which every watch must then reach. Tries
-/// the nodes in turn until one accepts the write.
+/// Writes a final value that marks the end of the watch test, and returns its revision. Every watch
+/// must then reach that revision. Tries one node after another, until one accepts the write.
 fn write_end_marker(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
     let mut wire = run.wire();
     let key = &run.keys[0];
@@ -144,8 +145,10 @@ enum DeliveredWatchLine {
     Progress { revision: u64, node: usize },
 }
 
-/// Watches the check's keys from the revision `from` until `end`, connecting to `node` first.
-/// Duplicate events are not filtered out, so the checker sees exactly what the nodes sent.
+/// Runs one watch on the test's keys, from the revision `from`, and returns all that it has
+/// delivered. Duplicates are kept, so that the checker sees exactly what the nodes sent.
+///
+/// The watch connects to `node` first. Another thread sets `end` to tell it when to stop.
 fn follow(
     run: &CheckRun,
     from: u64,
@@ -172,7 +175,7 @@ fn follow(
         match client.turn(&mut watches, Clock::Monotonic) {
             Ok(Some(event)) => delivered.take(client.node(), event),
             Ok(None) => waiting::until_readable_by(client.as_fd(), Some(Instant::now() + PAUSE)),
-            // Resume on the next node, which may serve the watch that this node has refused.
+            // This node has refused the watch. Switch to the next node, and resume the watch there.
             Err(_) => {
                 client.leave();
                 from = watches.resume(0).unwrap_or(from);

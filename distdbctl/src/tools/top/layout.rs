@@ -13,25 +13,28 @@ use crate::term::answer::or_dash;
 use crate::tools::top::{ClusterSample, TopNodeReport};
 use crate::tools::trace::event::{NodeNames, TraceEvent};
 
-/// The headings of the member table. `WIDTHS` has the widths of its numeric columns.
+/// The column headings of the member table in `top`. `WIDTHS` has the width of each column from
+/// `WRITES/S` on.
 const HEADER: &str = "NODE ROLE STATE WRITES/S AVG 99% READS/S AVG 99% LAG DISK";
 const WIDTHS: [usize; 8] = [9, 6, 6, 8, 6, 6, 6, 5];
 
-/// The width of a member's row without its name.
+/// The width, in characters, of a row in the member table of `top`, not counting the node's name.
 const ROW_WIDTH: usize = 69;
 
-/// The lines of the `top` screen that are reserved, below the member table, for headings, blank
-/// lines and the status line.
+/// How many lines below the member table of `top` are taken by headings, blank lines and the status
+/// line. The remaining height is shared by the lists of prefixes, locks and events.
 const OTHER_LINES: usize = 5;
 
-/// One member's row in `top`. Its rates cover the member's own clients, since the previous update.
+/// One member's row in the table of `distdbctl top`. The read and write rates count the requests
+/// that this member's own clients have sent since the previous refresh.
 #[derive(Debug, Serialize)]
 pub(super) struct TopMemberRow {
     node: NodeName,
     role: String,
     state: &'static str,
     suspected_by: Vec<NodeName>,
-    /// The members that receive this member's messages, but whose messages it does not receive.
+    /// The peers whose messages don't reach this member, although the opposite direction works (a
+    /// one-way link).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     does_not_hear: Vec<NodeName>,
     writes: Option<RequestRate>,
@@ -59,8 +62,8 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
     let rate = |of: fn(&Activity) -> Histogram| {
         let now = &report?.activity;
         let before = &before?.activity;
-        // Compute the time between the node's two reports. Its clock starts again when the node
-        // restarts, so show no request rate if the clock has not advanced.
+        // The microseconds between the node's previous and current report. The node's clock is
+        // reset by a restart, so the difference may not be positive; no request rate is shown then.
         let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
         let new = of(now).since(&of(before));
         let count = new.count() as f64;

@@ -13,8 +13,8 @@ use super::event::{NodeNames, TraceEvent};
 /// The minimum width, in characters, of a node's column in `trace --diagram`.
 const WIDTH_MIN: usize = 11;
 
-/// One row of `trace --diagram`. Consecutive similar events share a row: `event` is the last of
-/// them, and `more` counts the others.
+/// One row of `trace --diagram`. Consecutive events with the same node, kind and sender are merged
+/// into one row. `event` is the last of them, and `more` is the number of earlier ones.
 struct TraceDiagramRow<'a> {
     event: &'a TraceEvent,
     more: usize,

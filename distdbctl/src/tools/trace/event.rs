@@ -22,7 +22,8 @@ pub(crate) struct TraceEvent {
     pub(crate) age_us: Option<u64>,
 }
 
-/// The fields that every event has. They are left out when an event's own fields are listed.
+/// The JSON fields that every trace event has. They are omitted when an event's details are printed
+/// as `name=value` pairs.
 const COMMON_FIELDS: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
 
 impl TraceEvent {
@@ -74,8 +75,8 @@ pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     });
 }
 
-/// Shortens a trace by removing the events of Raft replication and of reads. Of each series of such
-/// events on one node, only the last `Apply` is kept.
+/// Shortens a trace by removing the events of Raft replication and of reads. If that leaves several
+/// `Apply` events in a row on one node, only the last is kept.
 pub(super) fn sum_up_replication(events: &mut Vec<TraceEvent>) {
     let mut applied_later = BTreeSet::new();
     events.reverse();
@@ -100,8 +101,8 @@ impl NodeNames {
         let mut names = BTreeMap::new();
         for event in events {
             names.insert(event.id.clone(), event.node.clone());
-            // Learn the names of nodes that were not queried from the events that mention them as
-            // peers.
+            // An event about a peer may carry the peer's id and name. Record them too, so that
+            // nodes without events of their own in this trace get a name.
             let text = |name: &str| event.line.get(name).and_then(Value::as_str);
             if let (Some(peer), Some(name)) = (text("peer"), text("name")) {
                 names.entry(peer.to_owned()).or_insert_with(|| name.to_owned());

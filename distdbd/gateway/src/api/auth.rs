@@ -33,8 +33,8 @@ type AuthChangeResult = Result<AuthResponse, Status>;
 pub(crate) enum MethodAuthRequirement {
     /// Anybody may call the method. Tokens and certificates are ignored.
     Open,
-    /// The daemon checks the caller's permissions on each request that the method's handler sends,
-    /// so the gateway checks nothing in advance.
+    /// The gateway does not authorize this etcd method itself. Instead, distdbd checks the caller's
+    /// permissions on each request that the method sends to it.
     Checked,
     Login,
     Root,
@@ -53,8 +53,8 @@ pub(crate) async fn require(
         MethodAuthRequirement::Root => AuthQuestion::Status,
     };
     match query_locally(context, question.clone()).await {
-        // The refusal comes from this node's own copy of the users and roles, which may be
-        // outdated. Check again with a linearizable read.
+        // This node has refused the caller, but its copy of the users and roles may be outdated.
+        // Check again with a linearizable read. If that fails too, return the first refusal.
         Err(refusal) if refusal.code != Code::Unavailable => {
             query(&context.with_timeout(LAG_MAX), question).await.map(drop).or(Err(refusal))
         }
@@ -62,12 +62,12 @@ pub(crate) async fn require(
     }
 }
 
-/// Has the daemon verify an etcd auth token. Returns the login that has issued `token`, or `None`
-/// if the token is not valid.
+/// Has the daemon verify an etcd auth token. Returns the details of the login in which `token` was
+/// issued, or `None` if the token is invalid.
 ///
-/// The node first catches up with the leader. Later permission checks use the node's own state, and
-/// must see every permission that was granted before the login. Without a majority, the node
-/// accepts the tokens that it can verify from its own state.
+/// The query is linearizable, so that this node catches up with the leader. Later permission checks
+/// read only this node's state, and must see all permissions granted before the login. Without a
+/// majority, a token is accepted if the node can verify it locally.
 pub(crate) async fn login_of(
     context: &CallContext,
     token: String,
@@ -155,8 +155,11 @@ pub(crate) async fn set_password(
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
 }
 
-/// Returns the etcd user's stored bcrypt hash if the new `password` equals the current one. The
-/// caller stores that hash again, because a hash with a new salt would make concurrent logins fail.
+/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password, and
+/// `None` otherwise.
+///
+/// This lets a request that sets the same password again keep the old hash. A fresh hash would have
+/// a new salt, and logins in progress with the old salt would fail.
 async fn stored_hash(context: &CallContext, user: &str, password: &str) -> Option<String> {
     let own = context.as_gateway();
     let salt = query(&own, AuthQuestion::Salt(user.to_owned())).await.ok()?.salt?;
@@ -249,8 +252,9 @@ async fn hash(password: String) -> Result<String, Status> {
 
 async fn change(context: CallContext, change: AuthChange) -> AuthChangeResult {
     context.request::<AuthChanged>(Request::EtcdAuthChange(change)).await?;
-    // A follower answers before it has applied the change. Wait for that with a linearizable read,
-    // because local permission checks must see the change.
+    // A follower may acknowledge the change of users or roles before it has applied it. Do a
+    // linearizable read to wait until it has, because later permission checks read only this node's
+    // state.
     let _ = query(&context.as_gateway(), AuthQuestion::Identity).await;
     Ok(AuthResponse { header: context.node.latest_header() })
 }

@@ -31,12 +31,14 @@ pub(crate) async fn member_list(
         id: member.id.0,
         name: member.name.to_string(),
         peer_urls: vec![format!("http://{}", member.address)],
-        // Take this member's URLs from the settings, because they may not be published yet.
+        // For this gateway's own member, use the configured client URLs: the gateway may not have
+        // published them to the cluster yet.
         client_urls: if member.id.0 == node.id && !node.settings.client_urls.is_empty() {
             node.settings.client_urls.clone()
         } else if stale_urls {
-            // This non-voting member has stopped or has long been absent, so omit its URLs. Patroni
-            // tries every listed URL, and demotes its primary if that takes too long.
+            // Omit the URLs of a non-voting member that has stopped or has long been absent.
+            // Patroni (a PostgreSQL failover manager) tries every listed URL, and demotes its
+            // primary database if that takes too long.
             Vec::new()
         } else {
             client_urls

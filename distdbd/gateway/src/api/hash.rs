@@ -50,8 +50,9 @@ pub(crate) async fn hash_kv(
     })
 }
 
-/// Reads the checksum of one page. A daemon before 0.5.0 refuses the field `checksum`; the gateway
-/// then fetches the pairs and computes the checksum itself.
+/// Reads the checksum of one page of keys, and returns it with the store's revision. distdbd before
+/// 0.5.0 can't compute checksums, and answers `BadRequest`. The gateway then fetches the keys and
+/// values, and computes the checksum itself.
 async fn checksum_page(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
     match kv::read_locally(context, scan.clone()).await {
         Err(error) if error.code() == Some(ErrorCode::BadRequest) => {

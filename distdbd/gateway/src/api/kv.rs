@@ -23,7 +23,8 @@ use crate::proto::{
 };
 use crate::status::Status;
 
-/// How often a read of the latest state restarts if its revision is compacted between two pages.
+/// How many times a range read of the latest state starts over. It must start over if a compaction
+/// removes its revision while it is fetching further pages.
 const RESTARTS_MAX: usize = 3;
 
 pub(crate) async fn range(
@@ -38,9 +39,9 @@ pub(crate) async fn range(
         if page.cut
             && let Some(expected) = reader.must_queue(&scan_of(&request)?, &page)
         {
-            // The range has more pages, and must wait for memory. Drop the first page, and read it
-            // again after the wait: a waiting read must hold no memory. Besides, the page's
-            // revision might be compacted in the meantime.
+            // The range has more pages, and the memory budget has no space for them yet. Drop the
+            // first page, wait for memory, and start over. A waiting read must not hold memory, and
+            // the page's revision might be compacted during the wait anyway.
             drop(page);
             Box::pin(context.until_deadline(reader.queue(expected))).await?;
             continue;
@@ -63,8 +64,8 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
 
 /// Reads the first page of a range, and returns it with the store's revision at that time.
 ///
-/// The rarely used futures are boxed to keep this function's future small, because it is copied
-/// several times in each call.
+/// The rare paths use `Box::pin` to keep this function's future small, because that future is
+/// copied several times for each request.
 async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
     if request.serializable {
@@ -73,9 +74,10 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     if scan.span.key().is_some()
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
-        // A batched read returns a cut page if the batch has reached its size limit. In that case,
-        // read the key again in its own request, where one key always fits. Fetching only the rest
-        // of the page could fail, because its revision may be compacted by then.
+        // If the batch has reached its size limit, this read's page comes back incomplete (`cut`).
+        // Then fall through, and repeat the read in a request of its own, where one key always
+        // fits. Fetching just the missing part could fail, because the page's revision may be
+        // compacted by then.
         && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
@@ -84,11 +86,11 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     Ok(alone.await?)
 }
 
-/// Reads from this node's own state, which needs no majority.
+/// Reads from this node's own state, without needing a majority (etcd's serializable read).
 ///
-/// In etcd, such a read sees all writes that the same member has acknowledged. So if the node has
-/// not yet applied a write that this gateway has acknowledged, the read waits up to `LAG_MAX` for
-/// it. If that wait fails, the older result is returned.
+/// As in etcd, the read should see all writes that this gateway has acknowledged. If the node has
+/// not applied them yet, the read waits up to `LAG_MAX` for that. If the node is still behind, the
+/// older result is returned.
 pub(super) async fn read_locally(
     context: &CallContext,
     mut scan: Scan,
@@ -115,8 +117,8 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
     match context.request::<Page>(Request::Scan(probe)).await {
         Ok(_) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::Compacted) => Ok(true),
-        // This error ends the client's watch stream. Report it as a timeout, which has the code
-        // Unavailable: clients resume their watches only after that code.
+        // Any error from here ends the client's watch stream. Report a timeout, whose gRPC code is
+        // Unavailable, because etcd's clients resume their watches only after that code.
         Err(_) => Err(Status::TIMED_OUT),
     }
 }
@@ -124,8 +126,9 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
 /// Waits until the node has applied all committed writes, which needs a majority.
 pub(crate) async fn catch_up(context: &CallContext) -> Result<(), Status> {
     match context.as_gateway().request::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
-        // Ignore a denial. Waiting is done by a linearizable read, so it is impossible if the
-        // gateway's Unix user may read no key.
+        // The empty linearizable read above is what waits for the node. It is denied if the
+        // gateway's Unix user may read no keys. There is no way to wait in that case, so report
+        // success.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -215,8 +218,8 @@ pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Stat
     Ok(delete)
 }
 
-/// Returns all key-value pairs that a write has replaced or deleted. `page` is their first page,
-/// from the write's answer; any further pages are fetched.
+/// Collects the old key-value pairs that a put or delete has replaced, for etcd's `prev_kv`. The
+/// daemon's reply to the write has the first `page` of them; this fetches any further pages.
 pub(super) async fn previous(
     reader: &mut PagedRangeReader<'_>,
     page: Option<Page>,
@@ -240,8 +243,9 @@ pub(crate) async fn compact(
     request: CompactionRequest,
 ) -> Result<CompactionResponse, Status> {
     let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
-    // etcd refuses to compact the same revision twice, but the daemon would accept that. So first
-    // read at the preceding revision: this fails as compacted if `revision` was compacted before.
+    // etcd refuses to compact the same revision twice, but distdbd accepts that. To match etcd,
+    // first try a read at `revision - 1`. If `revision` was already compacted, that read fails with
+    // the error that etcd would return.
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision.saturating_sub(1).max(1));
     let (_, latest) = context.request_at::<Page>(Request::Scan(probe)).await?;
@@ -249,8 +253,8 @@ pub(crate) async fn compact(
         return Err(Status::FUTURE_REVISION);
     }
     context.request::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
-    // Wait until this node has applied the compaction, because a follower acknowledges it earlier.
-    // If the wait fails, still report success: the compaction is committed.
+    // A follower may acknowledge the compaction before it has applied it, so wait until this node
+    // has. If the wait fails, still report success: the compaction is committed.
     let _ = catch_up(&CallContext::new(&context.node, LAG_MAX)).await;
     Ok(CompactionResponse { header: context.node.latest_header() })
 }

@@ -41,8 +41,8 @@ pub(crate) async fn grant(
         return Err(Status::TTL_TOO_LARGE);
     }
     let ttl = request.ttl.max(TTL_MIN);
-    // If the client names no id, choose a large random one. The daemon would choose small ids,
-    // which clients that pick their own may want.
+    // If the client has not chosen a lease id, pick a large random one. Left to itself, the daemon
+    // would assign small ids, which could collide with ids that other clients choose later.
     let drawn = || LeaseId(distdb_client::raw::random() >> 2 | 1 << 62);
     let lease = Some(keys::lease(request.id).unwrap_or_else(drawn));
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
@@ -103,8 +103,9 @@ async fn renew(
     context: CallContext,
     LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    // Take the response's revision before renewing the lease. If the renewal succeeds, the lease
-    // had not ended at that revision, whereas it might have at a later one.
+    // Build the response header before renewing the lease. A successful renewal then proves that
+    // the lease was alive at the header's revision. At a later revision, the lease might already be
+    // revoked.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
         Some(lease) => {
@@ -121,8 +122,8 @@ pub(crate) async fn time_to_live(
     context: CallContext,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    // Any user may see a lease's TTL, so the client's permissions apply only if it requests the
-    // keys.
+    // Anyone may see a lease's TTL. So check the client's etcd permissions only if it also asks for
+    // the keys that are attached to the lease.
     let context = if request.keys { context } else { context.as_gateway() };
     let gone = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
     let mut response = gone.clone();
@@ -163,8 +164,9 @@ pub(crate) async fn leases(
     Ok(LeaseLeasesResponse { header: context.node.latest_header(), leases: leases.collect() })
 }
 
-/// Returns the variant of a lease request that avoids the Raft log, if the cluster version supports
-/// it. A renewal then writes nothing to disk, as in etcd.
+/// Converts a lease grant or renewal to its "unlogged" form, for which renewals are kept in memory
+/// instead of the Raft log, as in etcd. Returns `request` unchanged if the cluster version is too
+/// old for that.
 fn unlogged(context: &CallContext, request: Request) -> Request {
     request.to_unlogged().filter(|variant| context.node.supports(variant)).unwrap_or(request)
 }

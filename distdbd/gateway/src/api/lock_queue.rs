@@ -27,14 +27,14 @@ pub(super) struct LockClaim {
     /// The revision that created `key`. The key with the lowest revision holds the lock.
     pub(super) revision: i64,
     pub(super) lease: i64,
-    /// Whether the current Lock or Campaign call created `key`. If not, an earlier call with the
-    /// same lease did, and may already hold the lock.
+    /// Whether the current Lock or Campaign call has created `key`. If `false`, the key was left by
+    /// an earlier call with the same lease, and that call may already hold the lock.
     pub(super) is_new: bool,
 }
 
 impl LockClaim {
-    /// Joins the queue of the lock or election `name`, by creating the key `name/lease` unless it
-    /// exists. Returns that queue entry, and the response header of the transaction.
+    /// Joins the queue of the lock or election `name`, by creating the key `NAME/LEASE` if it does
+    /// not exist yet. Returns the queue entry, and the etcd response header of that write.
     pub(super) async fn make(
         context: &CallContext,
         name: &[u8],
@@ -65,9 +65,11 @@ impl LockClaim {
         Ok((claim, done.header))
     }
 
-    /// Waits until this entry is the first in the queue of the lock or election `name`, and so
-    /// holds the lock. Returns the header of the last read of the queue, or `None` if the entry's
-    /// key has been deleted. Dropping the future removes the entry from the queue.
+    /// Waits until this entry is first in the queue of the lock or election `name`, which means
+    /// that it holds the lock. Dropping the future while it waits removes the entry from the queue.
+    ///
+    /// Returns the response header of the read that showed it to be first. Returns `None` if the
+    /// entry's key was deleted in the meantime.
     pub(super) async fn wait(
         &self,
         context: &CallContext,
@@ -145,8 +147,9 @@ struct LockClaimGuard(Option<(CallContext, LockClaim)>);
 
 impl Drop for LockClaimGuard {
     fn drop(&mut self) {
-        // If the gateway's port is closing, leave the client's key in the lock's queue. The client
-        // will repeat its call on another member, and so keeps its place.
+        // If the call was cancelled because the gateway is closing its port, don't delete the
+        // client's key from the lock's queue. The client will retry on another member, and should
+        // keep its position in the queue.
         let Some((context, claim)) =
             self.0.take().filter(|(context, _)| !context.node.stopping.is_cancelled())
         else {
@@ -171,8 +174,10 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     }
 }
 
-/// Waits until a key in `span` changes after the revision in the response header `read`. Returns
-/// the revision of the change, or 0 if the history to be watched has been compacted.
+/// Waits for the next change of a key in `span`. `read` is the header of the caller's last read;
+/// only changes after its revision count.
+///
+/// Returns the revision of the change, or 0 if a compaction has removed the history to be watched.
 pub(super) async fn next_change(
     context: &CallContext,
     span: Span,

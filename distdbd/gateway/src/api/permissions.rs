@@ -14,15 +14,15 @@ use common::ops::request::Request;
 use crate::node::{CallContext, NodeHandle, TIMEOUT};
 use crate::status::advice_on_denial;
 
-/// How often the gateway checks its Unix user's permissions in the background, apart from health
-/// probes.
+/// How often a background task checks that the gateway's Unix user still has permission to use
+/// keys. Health probes make the same check on their own.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Fails if the gateway's Unix user may neither read nor write any key. The error gives the cause
 /// and the fix.
 pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
-    // Test the permission by having the daemon verify an empty token. The daemon denies this query
-    // only if the gateway's Unix user may use no key at all.
+    // Ask the daemon to verify an empty token, and ignore the result: only a denial matters. The
+    // daemon denies this query only if the gateway's Unix user may not access any key.
     let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
     let advice = outcome.err().and_then(|error| advice_on_denial(&error));
     advice.map_or(Ok(()), |advice| Err(format!("the gateway's user may use no key: {advice}")))
@@ -47,9 +47,9 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
 /// Logs a warning if every local user can act as an administrator through the gateway. The caller
 /// must have checked that the gateway listens on loopback, and requires no client certificate.
 pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
-    // Clients are restricted if etcd's authentication is enabled, or if the gateway's Unix user is
-    // not an administrator. Listing the roles tests both: only an administrator may do that, and
-    // the answer says whether authentication is enabled.
+    // Try to list the etcd roles, which only an administrator may do. If that is denied, clients
+    // can't act as administrators through the gateway. If it succeeds, they are restricted only if
+    // the answer says that etcd's authentication is enabled.
     let is_restricted =
         match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
             Ok(facts) => facts.enabled,

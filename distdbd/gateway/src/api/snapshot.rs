@@ -29,11 +29,13 @@ use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
 
-/// Limits the gateway to two snapshots at a time. The daemon makes only four backups at a time, and
-/// a continuous backup must not have to wait for the gateway's.
+/// Limits the gateway to two concurrent etcd Snapshot calls. Each uses one of the daemon's four
+/// slots for backups. The rest stay free, so that distdb's own continuous backup does not have to
+/// wait.
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
-/// How long the daemon may take to produce one piece of the backup, and the client to read it.
+/// The timeout for each chunk of an etcd snapshot. It applies to the daemon producing the chunk,
+/// and to the client reading it.
 const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long a snapshot waits for a majority. This is longer than an election takes.
@@ -88,8 +90,8 @@ pub(crate) async fn snapshot(
     Ok(())
 }
 
-/// Computes a snapshot's SHA-256 on another thread, because hashing takes longer than all other
-/// work on a piece.
+/// Computes the SHA-256 of an etcd snapshot on a separate thread, because hashing a chunk takes
+/// longer than all the other work of streaming it.
 struct BackgroundHasher {
     pieces: mpsc::Sender<Base64Bytes>,
     thread: JoinHandle<digest::Context>,

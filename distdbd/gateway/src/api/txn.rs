@@ -19,8 +19,9 @@ use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, P
 use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-/// Limits the operations in all branches of a transaction, including nested ones. The limit is this
-/// factor times `--max-txn-ops`, but at least `STEPS_MAX`.
+/// A transaction may have this many times `--max-txn-ops` operations in total, counting all
+/// branches and nested transactions. Up to `STEPS_MAX` operations are allowed even if that product
+/// is smaller.
 const FULL_BRANCHES_MAX: usize = 4;
 
 /// The first cluster version in which a transaction may have more than [`STEPS_MAX`] steps.
@@ -57,8 +58,9 @@ fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Statu
     if count > FULL_BRANCHES_MAX * node.settings.txn_ops_max {
         return Err(Status::TOO_MANY_OPS);
     }
-    // Find the size limit that the transaction exceeds, if any, for the error message. Everything
-    // but the size is already validated, so `check` can't fail for another reason.
+    // Find out which size limit the transaction exceeds, if any, and describe it for the error
+    // message. A failure of `check` must be about size, because the caller has validated everything
+    // else.
     let limit = if transaction.check().is_err() {
         format!(
             "{STEPS_MAX} comparisons and as many operations, or {PLAIN_STEPS_MAX} operations \
@@ -85,8 +87,9 @@ fn step_of(op: &RequestOp) -> Result<Step, Status> {
     match TxnOperation::of(op)? {
         TxnOperation::Range(request) => {
             let mut scan = range::scan_of(request)?;
-            // In a transaction, etcd fails a read at a negative revision as compacted. To get that
-            // error from the daemon, read at revision 0.
+            // Inside a transaction, etcd answers a read at a negative revision with the error
+            // "compacted". To match that, read at revision 0, for which the daemon gives the same
+            // error.
             scan.revision = scan.revision.or((request.revision < 0).then_some(0));
             Ok(Step::Scan(scan))
         }
@@ -141,9 +144,9 @@ fn has_written(result: &StepDone) -> bool {
 /// Converts the results of a transaction's steps to etcd's responses, in the order of the steps.
 struct TxnResponseConverter<'a> {
     reader: PagedRangeReader<'a>,
-    /// The revision to put in the header of the next operation's response. It starts as the store's
-    /// revision before the transaction. From the first write on, it is `last`, the revision after
-    /// the transaction.
+    /// The revision to report in the response to the transaction's next operation. Operations
+    /// before the first write report the store's revision before the transaction. The first write
+    /// and all later operations report `last`, the revision after it.
     revision: u64,
     last: u64,
 }

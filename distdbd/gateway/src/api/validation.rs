@@ -58,9 +58,9 @@ impl<'a> TxnOperation<'a> {
     }
 }
 
-/// Validates a transaction and its nested transactions. The comparisons, the success branch and the
-/// failure branch may each have `ops_max` entries. For a nested transaction, the limit is reduced
-/// by the length of the longest of its parent's three lists.
+/// Validates an etcd transaction, including nested ones. Each of its three lists (compare, success,
+/// failure) may have up to `ops_max` entries. A nested transaction gets what its parent leaves
+/// over: `ops_max` minus the length of the parent's longest list.
 pub(super) fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Status> {
     check_level(txn, ops_max, 1)?;
     TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
@@ -111,9 +111,9 @@ impl<'a> TxnBranchWriteSet<'a> {
                 writes.put(&put.key)?;
             }
         }
-        // A nested transaction must not delete a key that a later one puts. Visit them in reverse,
-        // so that the later puts are already in a sorted set. Comparing all pairs would take
-        // quadratic time.
+        // Check that no nested transaction deletes a key that a later nested transaction puts.
+        // Going backwards, the later puts are already in the sorted set `writes.puts` when a delete
+        // is checked. That avoids comparing all pairs.
         for op in ops.iter().rev() {
             let TxnOperation::Txn(inner) = op else { continue };
             let success = Self::of(&inner.success)?;
@@ -140,8 +140,9 @@ impl<'a> TxnBranchWriteSet<'a> {
     fn delete(&mut self, delete: &'a DeleteRangeRequest) -> Result<(), Status> {
         let start = &delete.key[..];
         let end = &delete.range_end[..];
-        // Test whether the deleted range contains a key that is also put. A `range_end` of one zero
-        // byte usually means "no end", but etcd takes it literally in this test.
+        // Test whether the deleted range contains a key that the transaction also puts. Elsewhere,
+        // a `range_end` of `\0` means "no upper bound". etcd's own check treats it as an ordinary
+        // key, so this one does, too.
         let covers = |key: &&[u8]| if end.is_empty() { *key == start } else { *key < end };
         let is_put = self.puts.range(start..).next().is_some_and(covers);
         self.deletes.push(delete);

@@ -20,8 +20,9 @@ impl EtcdVersion {
     pub(crate) const V3_6: Self =
         Self { server: "3.6.14", cluster: "3.6.0", storage: Some("3.6.0") };
 
-    /// The etcd version to report for a distdb cluster version. Before cluster version 3 it is 3.5,
-    /// because the gateways of other members may support only that.
+    /// Returns the etcd version that the gateway claims to be, given distdb's cluster version.
+    /// Below cluster version 3, other members may run older gateways that support only etcd 3.5, so
+    /// this one reports 3.5, too.
     pub(crate) fn of(cluster_version: u32) -> Self {
         if cluster_version >= 3 { Self::V3_6 } else { Self::V3_5 }
     }

@@ -50,8 +50,9 @@ use crate::wire::response::ResponseSink;
 /// The watch id in a response that concerns no single watch.
 const NO_ID: i64 = -1;
 
-/// The delay before a watch stream retries: it subscribes its paused watches again, and asks the
-/// daemon again for their progress if the client is waiting for that.
+/// How long a watch stream waits before it retries. A retry resumes the watches that were paused,
+/// for example because the client read too slowly. It also repeats a progress request to the
+/// daemon, if the client still awaits the answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a client's progress request waits for the watchers to catch up. etcd does not wait: it
@@ -61,8 +62,8 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The most unanswered progress requests of one stream. Further ones get no response of their own.
 const PROGRESS_REQUESTS_MAX: usize = 64;
 
-/// The most requests to create a watch that one stream has in flight to the daemon. A request
-/// longer than `CREATE_BYTES_MAX` waits until the earlier ones are answered.
+/// How many watch-create requests one client stream may pipeline to the daemon. A request longer
+/// than `CREATE_BYTES_MAX` is not pipelined: it waits until all earlier ones are answered.
 const CREATES_MAX: usize = 64;
 const CREATE_BYTES_MAX: usize = 1024;
 
@@ -121,7 +122,7 @@ struct WatchStream {
     /// The client's requests that are postponed until all earlier requests to create a watch have
     /// been answered.
     deferred_requests: VecDeque<WatchRequest>,
-    /// Where the search for a free watch id begins, if the client lets the server choose.
+    /// The first id to try when a client creates a watch without choosing an id.
     next_id: i64,
     pending_progress: Option<PendingProgressRequests>,
     retry_at: Option<Instant>,
@@ -131,11 +132,11 @@ struct WatchStream {
 struct PendingWatch {
     id: i64,
     request: WatchCreateRequest,
-    /// The stream's next automatic watch id. It takes effect only if this watch is created
-    /// successfully.
+    /// The value that the stream's counter of automatic watch ids gets once this watch is
+    /// confirmed. If the creation fails, the counter stays as it was.
     next_id: i64,
-    /// The latest revision that the client could have seen when it requested this watch. The
-    /// response that confirms the watch must not report an older revision.
+    /// The latest revision that the gateway knew when the client requested this watch. The client
+    /// may have seen that revision, so the `created` response must not report an older one.
     known_revision: u64,
 }
 
@@ -143,11 +144,12 @@ struct PendingWatch {
 #[derive(Debug)]
 struct PendingProgressRequests {
     count: usize,
-    /// The lowest revision that the answer to the client's watch progress request may report.
+    /// The latest revision that the gateway knew when the client asked for watch progress. The
+    /// answer waits until the watches have reached at least this revision.
     revision: u64,
     deadline: Instant,
-    /// The connections to the daemon whose watches have caught up to `revision`, each with the
-    /// revision that the daemon has reported on it.
+    /// The latest progress revision that the daemon has reported on each watch connection. A
+    /// connection is listed only once its watches have caught up to `self.revision`.
     reached: BTreeMap<WatchFeedId, u64>,
 }
 
@@ -197,8 +199,9 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Cancels all unanswered requests to create a watch except the oldest, and queues them to be
-    /// sent to the daemon again, one at a time. This keeps the responses to the client in order.
+    /// Stops pipelining watch creations, because the client must get their responses in request
+    /// order. The oldest unanswered create request stays in flight. All later ones are cancelled at
+    /// the daemon, and queued to be sent again one at a time.
     fn requeue_later_creates(&mut self) {
         for PendingWatch { id, request, .. } in self.creating.split_off(1).into_iter().rev() {
             self.remove(id);
@@ -208,8 +211,8 @@ impl WatchStream {
         }
     }
 
-    /// The number of watches that are ahead of watch `id` in waiting for the daemon to confirm
-    /// their creation; `None` if watch `id` is not waiting for that.
+    /// The position of watch `id` in the queue of watches whose creation the daemon has not
+    /// confirmed yet; 0 is the oldest. `None` if the watch is not in that queue.
     fn creates_before(&self, id: i64) -> Option<usize> {
         self.creating.iter().position(|pending| pending.id == id)
     }
@@ -268,8 +271,8 @@ impl WatchStream {
     }
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
-        // Have the daemon check the etcd user's permissions only for a new watch, as etcd does. A
-        // paused watch resumes without that check.
+        // As in etcd, the user's permissions are checked only when a watch is created. They are not
+        // checked again when the gateway resubscribes a watch that it had paused.
         let is_new = self.creates_before(id).is_some();
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let request = Request::WatchRange(watcher.request());
@@ -315,8 +318,9 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Handles the next queued update from the daemon for this stream's watches. `has_capacity` is
-    /// false if the client has stopped reading; a watch that gets events is then paused.
+    /// Handles the next message that the daemon has sent for this stream's watches. `has_capacity`
+    /// is `false` if the client has stopped reading. Events are then dropped, and their watch is
+    /// paused; it reads them from the history later.
     async fn on_update(&mut self, has_capacity: bool) -> Result<(), Status> {
         let Some((request_id, update)) = self.feeds.inbox.pop() else { return Ok(()) };
         match (update, self.feeds.watch_of(request_id)) {
@@ -347,8 +351,9 @@ impl WatchStream {
         self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision, &self.node));
     }
 
-    /// Tells the client that watch `id` was created, if it is the oldest watch that awaits this
-    /// response. Returns the revision in the response, or `None` if nothing was sent.
+    /// Sends the client the `created` response for watch `id`, and returns the revision in its
+    /// header. These responses must go out in request order. So unless `id` is the oldest
+    /// unconfirmed watch, this sends nothing and returns `None`.
     fn confirm(&mut self, id: i64, revision: u64) -> Option<u64> {
         self.creating.front().filter(|pending| pending.id == id)?;
         let creating = self.creating.pop_front()?;
@@ -421,17 +426,19 @@ impl WatchStream {
             self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
         }
         self.on_progress(request_id, progress, has_capacity);
-        // The daemon reports the progress of the slowest watch on the connection, and that watch is
-        // behind. It may belong to another stream, so request a report for only this stream's
-        // watches.
+        // The daemon's periodic report covers all watches on a shared connection, and gives the
+        // revision of the slowest. If that is not the latest revision, another client's watch may
+        // be the cause. So request a report that covers only this client's watches.
         if progress.revision < progress.latest {
             self.feeds.request_progress();
         }
     }
 
-    /// Handles the daemon's report that the watches on one connection have received all changes up
-    /// to a revision. Each watch records that revision, so that it can later resume from there even
-    /// if it had no events. Progress notifications that are due are sent to the client.
+    /// Handles a progress report from the daemon: the watches on one connection have received all
+    /// changes up to `progress.revision`.
+    ///
+    /// Each of those watches moves its resume point to that revision, even if it had no events. A
+    /// watch that is waiting for a progress notification gets one, if it is up to date.
     fn on_progress(
         &mut self,
         request_id: WatchFeedRequestId,
@@ -442,8 +449,9 @@ impl WatchStream {
         let latest = progress.latest;
         self.node.note_revision(latest);
         self.feeds.on_answered(request_id);
-        // Notify the client of progress only if all watches are up to date. While one is catching
-        // up, `revision` is that watch's, and the others may already have sent later events.
+        // `revision` is the progress of the slowest watch. If it is behind `latest`, faster watches
+        // may already have sent newer events, so `revision` would be wrong for them. Report
+        // progress to the client only if the two are equal.
         let may_report = has_capacity && revision == latest;
         for id in self.feeds.watches_before(request_id) {
             let Some(watcher) = self.watchers.get_mut(id).filter(|watcher| watcher.is_running())
@@ -465,9 +473,9 @@ impl WatchStream {
         }
     }
 
-    /// Answers the client's pending watch progress requests, once the daemon has reported progress
-    /// on each connection that this stream uses, and all watches have reached the lowest reported
-    /// revision.
+    /// Answers the client's pending requests for watch progress, if possible. The answer has the
+    /// lowest revision that the daemon has reported on any of this stream's connections. Nothing is
+    /// sent until every connection has reported, and every watch has reached that revision.
     fn answer_progress(&mut self) {
         let Some(PendingProgressRequests { count, reached, .. }) = &self.pending_progress else {
             return;
@@ -484,9 +492,9 @@ impl WatchStream {
                 self.sink.push(&response);
             }
         } else if self.feeds.ids().count() > 1 {
-            // The stream's watches use several connections to the daemon, and those are at
-            // different revisions. No single revision is right for all, so report each watch's
-            // progress separately.
+            // Some watch has already sent a later revision than the lowest reported one, because
+            // the watches use several connections to the daemon. No single revision is right for
+            // all of them, so send a separate progress notification for each watch.
             let future = self.node.revision() + 1;
             for watcher in self.watchers.values_mut().filter(|watcher| !watcher.is_past(future)) {
                 watcher.report_progress(&self.node, &mut self.sink);

@@ -47,7 +47,8 @@ impl EtcdEndpoint {
         let prefers_tls = has_files || *is_default || *skips_verification;
         if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':') {
             let path = path.strip_prefix("//").unwrap_or(path);
-            // etcd names its Unix sockets HOST:PORT, and its certificate is for that host.
+            // By etcd's convention, a Unix socket's file is named `HOST:PORT`. Extract the host,
+            // because the server's TLS certificate is checked against it.
             let name = path.rsplit('/').next().and_then(|name| name.parse::<Uri>().ok());
             let (host, port) = host_and_port(&name.unwrap_or_default());
             let has_tls = prefers_tls || scheme == "unixs";
@@ -132,9 +133,9 @@ impl TlsSettings {
     }
 }
 
-/// Accepts any server certificate, for `--insecure-skip-tls-verify`. Handshake signatures are not
-/// checked either, since a signature by an unverified key proves nothing. That also admits the
-/// curve P-521, which `etcd --auto-tls` uses.
+/// Accepts any server certificate, for `--insecure-skip-tls-verify`. It also skips the handshake's
+/// signature check, which proves nothing if the certificate is unverified. This lets it connect to
+/// `etcd --auto-tls`, whose P-521 keys are otherwise unsupported.
 #[derive(Debug)]
 struct InsecureCertVerifier;
 

@@ -44,8 +44,8 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
         };
         format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)
     };
-    // Start with a count of 0 ended calls: dashboards subtract the ended streams from the started
-    // ones, so both series must exist.
+    // On a method's first call, also create its counter of ended calls, at 0. Dashboards compute
+    // open streams as started minus ended, which gives no result if one series is missing.
     let first = || MethodCallMetrics {
         labels: parts.map(labels),
         started: 0,

@@ -13,10 +13,10 @@ use crate::proto::{AuthRolesResponse, AuthStatusResponse, AuthUserListResponse};
 use crate::proto::{AuthenticateRequest, AuthenticateResponse, PermissionType};
 use crate::status::Code;
 
-/// The users and roles that were copied from etcd.
+/// The users and roles that a migration has copied from etcd.
 ///
-/// Invariant: if authentication is enabled in etcd, it is enabled in `accounts`, even if few users
-/// or roles could be read.
+/// Invariant: if etcd has authentication enabled, `accounts` has it enabled, too. This holds even
+/// if only some of the users and roles could be read.
 #[derive(Default)]
 pub(super) struct MigratedEtcdAccounts {
     pub(super) accounts: Accounts,
@@ -24,8 +24,9 @@ pub(super) struct MigratedEtcdAccounts {
     pub(super) notices: Vec<String>,
 }
 
-/// Copies the etcd users and roles that `client` may see. `login` is the name and password with
-/// which `client` has logged in. etcd reveals no passwords, so no other user keeps a password.
+/// Copies the users and roles that `client` may read from etcd. etcd does not reveal passwords, so
+/// users are copied without them. The one exception is the user in `login`, the name and password
+/// with which `client` has logged in.
 pub(super) async fn copy(
     client: &Client,
     login: Option<(&str, &str)>,
@@ -76,8 +77,8 @@ pub(super) async fn copy(
 type UserRoles = (String, Vec<String>);
 
 impl MigratedEtcdAccounts {
-    /// Lists the users and the role names. A client that may not list them gets only its `own` user
-    /// and that user's roles.
+    /// Lists etcd's users, each with its roles, and the names of all roles. If the client lacks the
+    /// permission for that, this returns only the logged-in user, `own`, and that user's roles.
     async fn names(
         &mut self,
         client: &Client,
@@ -168,8 +169,9 @@ async fn read_user(client: &Client, name: String) -> Result<UserRoles> {
     Ok((request.name, found.roles))
 }
 
-/// Finds out whether etcd has authentication enabled. Only root may call AuthStatus, and etcd 3.4
-/// lacks that call, so the fallback is the error that an empty login gets.
+/// Finds out whether etcd has authentication enabled. It first tries AuthStatus, which needs root
+/// and does not exist in etcd 3.4. If that fails, it logs in with an empty name, and deduces the
+/// answer from the error code.
 async fn is_enabled(client: &Client) -> Result<bool> {
     if let Ok(AuthStatusResponse { enabled, .. }) =
         client.unary("Auth/AuthStatus", &AuthRequest {}).await

@@ -22,9 +22,11 @@ use crate::proto::{
     LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
 };
 
-/// The target size of each page of keys that is read from etcd. Pages are large because, for each
-/// page, etcd counts all remaining keys of the range. `PAGE_KEYS` is the minimum and maximum number
-/// of keys to request per page.
+/// The target size of each page of keys that is read from etcd. Large pages keep the number of
+/// requests low, which matters because etcd counts all remaining keys of the range on every
+/// request.
+///
+/// `PAGE_KEYS` is the minimum and maximum number of keys per page.
 const PAGE_BYTES: usize = 16 * 1024 * 1024;
 const PAGE_KEYS: (usize, usize) = (16, 10_000);
 
@@ -34,7 +36,8 @@ const LEASES_AT_ONCE: usize = 64;
 /// The longest lease TTL that distdb allows, in seconds.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The most keys or leases that are listed by name in a report about what can't be copied as it is.
+/// The most keys or leases that a migration lists one by one, when it reports keys that can't be
+/// stored or leases that were shortened.
 const NAMED_MAX: usize = 1_000;
 
 /// In messages, a longer key is truncated to this many bytes.
@@ -199,9 +202,9 @@ pub(super) fn report_shortened(leases: &[(i64, i64)]) {
     }
 }
 
-/// Converts an etcd lease to an item of the backup. The lease keeps its remaining time, plus a
-/// second because etcd rounds down. A lease that has expired since the keys were read expires one
-/// second after the restore.
+/// Converts an etcd lease to a lease in the distdb backup. The lease keeps its remaining time, plus
+/// one second, because etcd rounds that time down. If the lease has expired during the migration,
+/// it gets one second, and so expires right after the restore.
 fn lease(found: &LeaseTimeToLiveResponse) -> Item {
     let ms = |seconds: i64| seconds.clamp(1, TTL_MAX).cast_unsigned() * 1_000;
     let ttl_ms = ms(found.granted_ttl);

@@ -28,20 +28,23 @@ use crate::node::{CallContext, NodeHandle};
 /// The most calls in one batch.
 const CALLS_MAX: usize = 64;
 
-/// The longest value of a put that is batched. With this limit, a full batch fits in one request
-/// line, even if every byte must be escaped.
+/// Puts with a longer value than this are not batched. The limit ensures that a full batch stays
+/// within the daemon's maximum request size, even if JSON must escape every byte.
 pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
-/// Concurrent calls are batched into one request to the daemon only if their timeouts differ by
-/// less than this. The request gets the longest of those timeouts.
+/// Calls can share a batch only if their timeouts are equal when rounded down to a multiple of
+/// this. The batch's request to the daemon uses the longest of their timeouts.
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
 /// Calls are batched into one request only if they agree in this key: their timeout, in units of
 /// `TIMEOUT_STEP`, and their etcd user.
 type CallBatchGroupKey = (u128, Option<EtcdUser>);
 
-/// The batches of puts or reads that are still collecting calls, each to be sent to the daemon as
-/// one request. A batch is sent once tokio has run all tasks that were ready when the batch began.
+/// The batches that concurrent puts or reads can still join. Each batch becomes one request to the
+/// daemon.
+///
+/// There is no timer: a batch is sent as soon as tokio has run the tasks that were already runnable
+/// when the batch was started.
 #[derive(Debug)]
 pub(crate) struct PendingBatches<P: BatchableCall>(
     Mutex<BTreeMap<CallBatchGroupKey, CallBatch<P>>>,
@@ -159,9 +162,11 @@ impl<P: BatchableCall> CallBatch<P> {
     }
 }
 
-/// Whether the error of a batched request is final for every call in the batch. That is so if the
-/// batch may have been applied, or if each call would also fail alone. If not, each call is retried
-/// in its own request.
+/// Whether the `error` of a batched request should be returned to every call in the batch. It
+/// should if the batch may have been applied, or if the error would hit each call anyway.
+///
+/// `false` means that a single call may have caused the error. Each call is then retried in its own
+/// request.
 fn concerns_all(error: &Error) -> bool {
     use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version};
     let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version];

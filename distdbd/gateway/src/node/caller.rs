@@ -41,11 +41,11 @@ impl CallPrincipal {
         }
     }
 
-    /// Adds the client's etcd user to a request about keys, leases or users, so that the daemon
-    /// checks that user's permissions. A daemon that can't do so refuses the request.
+    /// Attaches the client's etcd user to a request about keys, leases or users, so that the daemon
+    /// checks that user's permissions. A daemon that is too old for that check refuses the request.
     ///
-    /// Requests about the cluster are returned unchanged. The gateway has already authorized them,
-    /// with the `MethodAuthRequirement` of their etcd method.
+    /// Requests about the cluster itself are returned unchanged, because the gateway has already
+    /// authorized them (by the method's `MethodAuthRequirement`).
     pub(crate) fn wrap(&self, request: Request) -> Request {
         match self.user() {
             Some(user) if request.takes_consensus() || request.view().only().is_some() => {

@@ -11,11 +11,12 @@ use crate::status::Status;
 /// Streams that require a leader end when the node has had none for this long, as in etcd.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 
-/// For this long after the leader is lost, new calls wait for the next leader instead of failing.
+/// For this long after the leader is lost, a new call that requires a leader waits for the election
+/// instead of failing.
 ///
-/// When the leader crashes, its clients reconnect to other members. Those notice the crash at once,
-/// so they have no leader when the clients arrive, and a refusal would end the clients' watches.
-/// etcd needs no such wait, because its members still believe in the old leader at that point.
+/// When the leader crashes, its clients reconnect to other members. Those members notice the crash
+/// at once, and would answer "no leader", which ends the clients' watches. etcd does not need this
+/// wait, because its members take longer to notice the crash.
 const FAILOVER_GRACE: Duration = Duration::from_millis(500);
 
 /// If the daemon's last status is older than this, a new call that requires a leader waits for a
@@ -66,16 +67,17 @@ impl LeaderMonitor {
         self.polled_at.send_replace(Instant::now());
     }
 
-    /// Fails unless the node has a leader, after waiting briefly for a fresh status or an election.
-    /// The wait ends when `stopping` is cancelled, because the daemon is not polled after that.
+    /// Fails with `NO_LEADER` unless the node has a leader. It may first wait briefly, for a fresh
+    /// status from the daemon or for an election to finish. Cancelling `stopping` ends that wait,
+    /// because no further status arrives then.
     pub(crate) async fn require(&self, stopping: &CancellationToken) -> Result<(), Status> {
         stopping.run_until_cancelled(self.settled()).await;
         (self.presence() == LeaderPresence::Known).then_some(()).ok_or(Status::NO_LEADER)
     }
 
-    /// Waits until it is clear whether the node has a leader. This polls the daemon if its last
-    /// status is old, and then waits briefly for the result of an election that has just begun.
-    /// Both waits have a time limit.
+    /// Waits briefly until the gateway knows whether the node has a leader. If the daemon's last
+    /// status is old, this waits for a fresh one. If an election has just begun, it also waits for
+    /// the result. Both waits have a timeout.
     async fn settled(&self) {
         let mut polls = self.polled_at.subscribe();
         let mut changes = self.presence.subscribe();

@@ -60,8 +60,8 @@ pub(super) fn span(span: &Span) -> Span {
     }
 }
 
-/// Converts a key range's `bound` from bytes to UTF-8 text. A UTF-8 key sorts before the result
-/// exactly if it sorts before `bound`. Returns `None` if all UTF-8 keys sort before `bound`.
+/// Converts a range bound from arbitrary bytes to UTF-8 text, without changing which UTF-8 keys lie
+/// below it. Returns `None` if all UTF-8 keys lie below `bound`.
 fn text_from(bound: &[u8]) -> Option<String> {
     // Truncate the bound to one byte more than the longest key. The remaining bytes can't change
     // how the bound compares with any key.

@@ -30,12 +30,14 @@ use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox, Watc
 use crate::node::watch_message::{WatchFeedDecoder, WatchFeedMessage};
 use crate::proto::Event;
 
-/// A feed with this many open requests takes no further subscription. The margin below the daemon's
-/// limit lets the daemon still read other requests, such as cancellations.
+/// A connection to the daemon takes no further watches once it has this many open requests. At
+/// `OUTSTANDING_MAX`, the daemon stops reading the connection. Staying below that lets other
+/// requests, such as cancellations, still get through.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
 
-/// A shared watch connection with this many open requests is not offered to further client streams.
-/// That leaves room for its current streams to add watches.
+/// Watch streams of several clients share connections to the daemon. No new stream joins a
+/// connection that has this many open requests, so that the streams already on it can add more
+/// watches.
 const SHARED_MAX: usize = 128;
 
 /// After reading this many bytes of watch events from the daemon, the reading task yields, so that
@@ -142,14 +144,15 @@ struct WatchFeedRouterState {
     /// For each open request to the daemon, by request id: which watch stream gets its replies.
     routes: BTreeMap<u64, WatchReplyDestination>,
     last_id: u64,
-    /// The encoded requests that are not yet written to the daemon's socket. The size is bounded:
-    /// open requests are limited, and each adds at most itself and one `cancel`.
+    /// Encoded requests that wait to be written to the daemon's socket. The buffer can't grow
+    /// without bound: the number of open requests is limited, and each causes at most one `cancel`
+    /// request.
     unsent: Vec<u8>,
     /// Why the connection has ended; `None` while it is open.
     end: Option<Failure>,
 }
 
-/// Where a feed delivers the daemon's replies to one request.
+/// Where the daemon's replies to one request on a watch connection are delivered.
 #[derive(Debug)]
 enum WatchReplyDestination {
     Subscription(Arc<WatchInbox>),
@@ -178,20 +181,22 @@ impl WatchFeedRouter {
     }
 
     /// Forwards the daemon's messages to the clients' watch streams until the connection ends.
-    /// Returns the failure to report to those streams. With `SlowConsumer` they subscribe again on
-    /// another connection; with `ShuttingDown` they end.
+    /// Returns the failure to report to those streams. Its code decides what they do:
+    /// - `SlowConsumer`: restart their watches on another connection;
+    /// - `ShuttingDown`: end.
     async fn read(&self, mut lines: NodeLineReader) -> Failure {
-        // If the connection ends before any reply, the daemon has refused it, and would refuse a
-        // new one, too. So start with the code that ends the watches instead of retrying them.
+        // The error code to report when the connection ends. If it ends before any reply, the
+        // daemon has refused it, and would refuse a new one, too. So start with `ShuttingDown`,
+        // which ends the watches instead of making them reconnect.
         let mut code = ErrorCode::ShuttingDown;
         let mut bytes = 0;
         let mut decoder = WatchFeedDecoder::default();
         while let Ok(line) = lines.next().await {
             let length = line.len();
             match decoder.decode(line).and_then(|message| self.on_message(message, length)) {
-                // The daemon has accepted this connection. If it closes it later, assume that the
-                // gateway read too slowly, so that the watches subscribe again. If the daemon has
-                // exited instead, that attempt will fail.
+                // A reply shows that the daemon has accepted this connection. From now on, report a
+                // disconnect as `SlowConsumer`, which makes the watches reconnect: the gateway has
+                // probably read too slowly. If the daemon has exited instead, the reconnect fails.
                 Ok(true) => code = ErrorCode::SlowConsumer,
                 Ok(false) => {}
                 Err(error) => {
@@ -327,8 +332,9 @@ impl WatchFeedRouter {
 
 impl WatchFeedRouterState {
     fn on_tick(&self, request_id: WatchFeedRequestId, progress: &Progressed) {
-        // The daemon reports the progress of the slowest watch on this connection. If that watch is
-        // behind, wake all client streams, so that each requests a report for its own watches.
+        // This report gives the progress of the slowest watch on the shared connection. If that
+        // watch lags, the report understates the progress of other clients' watches. So wake every
+        // client stream, and let each request a report for just its own watches.
         let wakes_all = progress.revision < progress.latest;
         let mut notified = BTreeSet::new();
         for route in self.routes.values() {

@@ -15,9 +15,9 @@ use crate::proto::Event;
 /// limit for each watch. Further events are dropped, and read again from the history later.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most bytes of events that the gateway queues for all watch streams together. Half of this is
-/// reserved for streams with less than [`NEAR_BYTES`] queued, so that slow clients can't use it
-/// all.
+/// The most bytes of events that the gateway queues for all watch streams together. A stream that
+/// already has [`NEAR_BYTES`] queued may add events only while the total is below half of this. So
+/// slow clients can't take the memory that fast ones need.
 const ALL_BYTES_MAX: usize = 128 * 1024 * 1024;
 const NEAR_BYTES: usize = 256 * 1024;
 
@@ -58,8 +58,10 @@ pub(crate) enum WatchUpdate {
 
 /// The queue of events and other updates from the daemon for one client's watch stream.
 ///
-/// Invariant: the queue is bounded. Events have byte limits. Besides events, it holds one periodic
-/// progress report for each daemon connection, and at most two updates for each request.
+/// Invariant: the queue is bounded. It holds at most:
+/// - a limited number of bytes of events;
+/// - one periodic progress report for each connection to the daemon;
+/// - two other updates for each request.
 #[derive(Debug, Default)]
 pub(crate) struct WatchInbox {
     state: Mutex<WatchInboxState>,
@@ -82,8 +84,9 @@ struct WatchInboxEntry {
 }
 
 impl WatchInbox {
-    /// Waits until an update is queued. Returns whether handling it may send events or progress to
-    /// the client. If so, the caller should first wait for space in the send buffer.
+    /// Waits until the queue has an update. Returns `true` if handling that update may send events
+    /// or progress to the client; the caller should then first wait for space in the client's send
+    /// buffer.
     pub(crate) async fn ready(&self) -> bool {
         loop {
             if let Some(WatchInboxEntry { update, .. }) = self.state().queue.front() {
@@ -145,9 +148,12 @@ impl WatchInbox {
         fits
     }
 
-    /// Queues the daemon's periodic progress report, replacing an older one from the same
-    /// connection. The stream's task is woken only if a watch wants progress notifications, or if
-    /// `wakes_all` is set. Otherwise the report waits until the next event wakes the task.
+    /// Queues the daemon's periodic report of watch progress. It replaces any older report from the
+    /// same connection.
+    ///
+    /// An idle stream is woken for the report only if one of its watches has set `progress_notify`,
+    /// or if `wakes_all` is `true`. Otherwise the stream reads the report when its next event
+    /// arrives.
     pub(super) fn tick(
         &self,
         request_id: WatchFeedRequestId,

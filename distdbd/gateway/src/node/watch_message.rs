@@ -18,8 +18,9 @@ use serde_json::value::RawValue;
 
 use crate::proto::{Event, EventType, KeyValue};
 
-/// The longest watch message that the decoder keeps in order to reuse its events for the next
-/// message. The limit is needed because an idle connection keeps that message indefinitely.
+/// The size limit of the watch decoder's cache. The decoder caches its last message, in case the
+/// next one has the same events. A longer message is not cached, because an idle connection would
+/// hold that memory indefinitely.
 const KEPT_BYTES_MAX: usize = 128 * 1024;
 
 /// Any message that the daemon sends on a watch connection: a reply, or a `WatchLine` with events.
@@ -40,9 +41,9 @@ pub(super) struct WatchFeedMessage {
     pub(super) resume: Option<u64>,
 }
 
-/// Decodes the daemon's messages on a watch connection. If several watches match one change, their
-/// messages differ only in the request id. So the decoder keeps the last message, and reuses its
-/// decoded events.
+/// Decodes the daemon's messages on a watch connection, and caches the last one. When several
+/// watches match one change, the daemon sends messages that differ only in the request id. With the
+/// cache, their events are decoded only once.
 #[derive(Debug, Default)]
 pub(super) struct WatchFeedDecoder(Option<(Vec<u8>, WatchFeedMessage)>);
 

@@ -14,8 +14,8 @@ pub(crate) const PIECE_BYTES: usize = 256 * 1024;
 
 pub(crate) type ProtobufEncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A field value that may be encoded in pieces. Only messages can be split; scalar types use the
-/// default methods.
+/// A protobuf value that can be encoded in chunks, so that a long response does not block other
+/// tasks. Only messages are ever split; scalar types keep the default methods.
 pub(crate) trait ChunkedProtobufEncode: Sized + Send + 'static {
     /// The encoded length in protobuf, if this is a message longer than [`PIECE_BYTES`]; `None` if
     /// it should be encoded in one step.
@@ -100,8 +100,8 @@ impl ChunkedProtobufEncoder {
                 self.message(element).await;
             }
         }
-        // Start a new buffer shortly before this one reaches `PIECE_BYTES`. If it were filled
-        // further, the next element would often not fit, and cause a reallocation.
+        // Start a new buffer when the current one is nearly full (15/16 of `PIECE_BYTES`). Filling
+        // it completely would often overflow its capacity, and cause a reallocation.
         if self.current.len() >= PIECE_BYTES - PIECE_BYTES / 16 {
             self.done.push(std::mem::replace(&mut self.current, Vec::with_capacity(PIECE_BYTES)));
             tokio::task::yield_now().await;

@@ -51,8 +51,8 @@ pub(super) trait ProtobufField {
     /// neither optional nor repeated, if it has its default value.
     fn elements(&self) -> &[Self::Element];
 
-    /// Consumes the protobuf field, and returns the values to encode. Call it only if `elements` is
-    /// not empty: unlike `elements`, it does not omit a default value.
+    /// Consumes the protobuf field, and returns the values to encode. Check first that `elements()`
+    /// is not empty: this method also returns a default value, which protobuf should omit.
     fn into_elements(self) -> Vec<Self::Element>;
 
     /// Returns the element into which the field's next value is decoded. A repeated field appends a

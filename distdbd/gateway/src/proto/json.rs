@@ -40,8 +40,8 @@ pub(super) fn begin<F: ProtobufField>(name: &str, to: &mut Vec<u8>) {
     to.extend_from_slice(if F::IS_LIST { b":[" } else { b":" });
 }
 
-/// Reads the JSON member `given` into `field`, if `given` is a spelling of the field's `name`. Any
-/// other member is ignored.
+/// Decodes one entry of a JSON object, with the key `given`, into the protobuf `field`. Does
+/// nothing unless `given` matches the field's `name`, ignoring case and underscores.
 pub(super) fn read<F: ProtobufField>(
     field: &mut F,
     name: &str,

@@ -36,7 +36,8 @@ pub(super) struct AdmittedCall {
     requests: RequestReader,
     needs_leader: bool,
     record: CallMetricsGuard,
-    /// The client's token, if the daemon has yet to verify it. Until then, the caller is anonymous.
+    /// The client's auth token, if it is not in the cache and the daemon must still verify it. The
+    /// caller counts as anonymous until then.
     new_token: Option<Box<[u8]>>,
 }
 
@@ -82,8 +83,11 @@ impl AdmittedCall {
         })
     }
 
-    /// Whether the handler may run without [`Self::authorize`], because there is no token to
-    /// verify, no leader is required, and `rule` needs no check by the gateway.
+    /// Whether the call can skip [`Self::authorize`], because there is nothing to check. That needs
+    /// all of:
+    /// - no unverified token;
+    /// - the client does not require a leader;
+    /// - the method's `rule` demands neither a login nor the role root.
     pub(super) fn is_authorized(&self, rule: MethodAuthRequirement) -> bool {
         self.new_token.is_none()
             && !self.needs_leader
@@ -152,8 +156,8 @@ impl AdmittedCall {
         let deadline = context.deadline;
         let handling =
             handler(context, requests, ResponseSink::new(format, sender.clone(), account));
-        // A JSON client renews a lease with one short request, not a lasting stream, so let that
-        // request finish when the port closes.
+        // Streams normally end as soon as the gateway closes its port. But a lease renewal through
+        // the JSON API is really one short request, so give it time to finish.
         let is_short = format == WireFormat::Json && record.method == "LeaseKeepAlive";
         let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
@@ -201,8 +205,9 @@ impl Drop for CallMetricsGuard {
     }
 }
 
-/// Identifies the caller from a cached token or the client's certificate. A token that is not
-/// cached is returned for verification, and the caller is anonymous until then.
+/// Determines who is calling, from the auth token or the client's TLS certificate. If the token is
+/// not in the cache of verified tokens, this returns an anonymous caller together with the token,
+/// which must then be verified.
 fn identify(
     connection: &ClientConnection,
     rule: MethodAuthRequirement,

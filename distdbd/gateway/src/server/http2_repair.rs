@@ -26,13 +26,16 @@ const HEAD_BYTES: usize = 9;
 const TYPE_HEADERS: u8 = 1;
 const FLAG_END_HEADERS: u8 = 4;
 
-/// The size limit for one request's headers, both encoded and decoded. hyper's own limit is a
-/// quarter of this.
+/// The most bytes of HTTP/2 headers that are accepted for one request while repairing it, both
+/// before and after decompression. This is four times the limit that hyper applies afterwards.
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
-/// Wraps a client's input, so that hyper accepts what etcd accepts: it joins an HTTP/2 preface that
-/// arrives in pieces, and removes invalid `:authority` headers. It buffers at most one read and the
-/// headers of one request.
+/// A reader between the client's socket and hyper. It repairs two kinds of input that etcd accepts
+/// but hyper would reject:
+/// - it joins an HTTP/2 preface that arrives in pieces;
+/// - it removes invalid `:authority` headers.
+///
+/// It buffers at most one read and the headers of one request.
 pub(super) struct Http2RepairStream<R> {
     client: R,
     phase: Http2RepairPhase,
@@ -41,8 +44,9 @@ pub(super) struct Http2RepairStream<R> {
     /// How many bytes of the current HTTP/2 frame are still to be passed on unchanged. This is used
     /// for frames without headers, which need no repair.
     passthrough_bytes: usize,
-    /// While an HTTP/2 header block is incomplete: the total length of its frames that have fully
-    /// arrived. Those frames are at the start of `input`.
+    /// A request's headers may span several HTTP/2 frames, which are collected at the start of
+    /// `input`. This is the total length of those that have fully arrived; 0 if none are being
+    /// collected.
     header_block_bytes: usize,
 }
 
@@ -185,8 +189,9 @@ impl Http2HeaderCodec {
         let is_last = headers.is_end_stream();
         let (mut pseudo, fields) = headers.into_parts();
         pseudo.authority = None;
-        // Build a new HEADERS frame. The received frame's flags may announce padding or a priority,
-        // which `h2` would not write when it encodes that frame again.
+        // Build a new HEADERS frame instead of reusing the received one. The old frame's flags may
+        // announce padding or a priority. `h2` would keep those flags but omit the data, which
+        // makes the frame invalid.
         let mut headers = Headers::new(stream, pseudo, fields);
         if is_last {
             headers.set_end_stream();

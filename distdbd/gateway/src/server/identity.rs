@@ -28,9 +28,10 @@ const TOKENS_MAX: usize = 65_536;
 /// The possible lengths of a valid token, which is a signature and a user name in base64.
 const TOKEN_BYTES: RangeInclusive<usize> = 44..=2 * NAME_BYTES_MAX;
 
-/// Caches the tokens whose signatures the daemon has verified. The daemon still checks on each
-/// request that the user's password has not changed since the login. As in etcd, each member tracks
-/// separately how long a token has been idle.
+/// Caches the auth tokens whose signatures the daemon has verified. A cached token does not outlive
+/// a password change, because the daemon checks for that on each request.
+///
+/// Tokens expire when they are idle. As in etcd, each member measures the idle time on its own.
 #[derive(Default)]
 pub(super) struct VerifiedTokenCache(Mutex<HashMap<Box<[u8]>, Arc<ClientIdentity>>>);
 
@@ -39,9 +40,10 @@ impl VerifiedTokenCache {
         self.lock().get(token).filter(|identity| identity.used_at().elapsed() < ttl).cloned()
     }
 
-    /// Has the daemon verify a token, and caches it if it is valid. An invalid token yields
-    /// `EtcdUser::INVALID` instead of an error, because tokens are ignored while authentication is
-    /// disabled.
+    /// Has the daemon verify an auth token, and caches it if it is valid.
+    ///
+    /// An invalid token is not an error here, because it must be ignored while authentication is
+    /// disabled. It yields the user `EtcdUser::INVALID` instead.
     pub(super) async fn verify(
         &self,
         context: &CallContext,

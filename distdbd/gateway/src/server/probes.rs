@@ -67,9 +67,9 @@ pub(super) async fn answer(
         path => {
             let is_meant =
                 |(probe, name, check): &(&str, &str, HealthCheck)| match path.strip_prefix(probe) {
-                    // `/readyz` without a subpath skips the check that the node is a voter. Unlike
-                    // a learner in etcd, a non-voting distdb member serves all calls, and so is
-                    // ready.
+                    // Plain `/readyz` leaves out the check `non_learner`. An etcd learner can't
+                    // serve most calls, but a non-voting distdb member serves all of them, and so
+                    // counts as ready.
                     Some("") => *check != HealthCheck::Voter && !has(&format!("exclude={name}")),
                     rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
                 };
@@ -104,8 +104,8 @@ async fn health(
     plain(code, JSON, text.to_string())
 }
 
-/// Answers a liveness probe while the gateway's client port is closed. A node that is only waiting
-/// for a majority or catching up counts as alive, because a restart would only delay it.
+/// Answers a liveness probe while the gateway is not serving etcd clients. The probe passes if the
+/// node is just waiting for a majority or catching up, because a restart would only delay that.
 async fn check_unopened(daemon: &Client) -> Result<(), String> {
     let daemon = daemon.with_timeout(TIMEOUT);
     let answer = daemon.request::<NodeStatus>(Call::new(Request::Status)).await;
@@ -124,9 +124,11 @@ enum HealthCheck {
     Voter,
 }
 
-/// The checks of etcd's health endpoints, as (URL path, etcd's name for the check, what the gateway
-/// tests). For `data_corruption` it suffices that the daemon is serving, because a node stops
-/// serving if its data differs from its peers'.
+/// The checks behind `/livez` and `/readyz`. Each entry has the URL path, etcd's name for the
+/// check, and what the gateway tests for it.
+///
+/// `data_corruption` tests only that the daemon is serving, because a node stops serving if its
+/// data differs from that of its peers.
 const CHECKS: [(&str, &str, HealthCheck); 5] = [
     ("/livez", "serializable_read", HealthCheck::Alive),
     ("/readyz", "serializable_read", HealthCheck::Serving),
@@ -176,14 +178,15 @@ async fn check_alive(daemon: &Client) -> Result<(), String> {
     }
 }
 
-/// What a health probe requires in addition to a daemon that answers.
+/// The conditions that a health probe checks, besides that the daemon is serving. Each `true` field
+/// adds one.
 #[derive(Debug, Clone, Copy)]
 struct ProbeRequirements {
     majority: bool,
     space: bool,
     vote: bool,
-    /// Whether the gateway's Unix user must be allowed to use some key. Liveness probes omit this,
-    /// because a restart would not grant the permission.
+    /// Whether the probe fails if the gateway's Unix user may not access any key. This is `false`
+    /// for liveness probes, because restarting the gateway would not fix the permissions.
     permission: bool,
 }
 

@@ -100,8 +100,8 @@ fn write_measured(text: &str, page: &mut MetricsPage) {
 fn write_peers(status: &Status, peers: &[MemberStatus], text: &str, page: &mut MetricsPage) {
     static ROUND_TRIPS: Mutex<BTreeMap<u64, Histogram>> = Mutex::new(BTreeMap::new());
     let mut known = ROUND_TRIPS.lock().unwrap_or_else(PoisonError::into_inner);
-    // Rebuild the map from the current peers, so that the histograms of removed members are
-    // dropped.
+    // Empty the map of round-trip histograms. The loop below puts back those of the current peers,
+    // so the histograms of removed members are dropped.
     let before = std::mem::take(&mut *known);
     let latest: BTreeMap<_, _> = samples(text, r#"distdb_delay_seconds{part="link","#).collect();
     let help = "The daemon's latest round trip to a peer, sampled at each scrape.";

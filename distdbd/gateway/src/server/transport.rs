@@ -21,9 +21,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
 type WriteBufferedStream = BufWriter<Box<dyn AsyncStream>>;
 
-/// A client's buffered socket, on which `poll_flush` does nothing, so that many small responses
-/// share one system call. Clones share the buffer. Poll the HTTP connection through
-/// [`ClientTransport::poll_then_flush`] on a clone, or its output stays in the buffer.
+/// A client's socket with a write buffer, so that many small responses go out in one system call.
+/// Clones share the buffer.
+///
+/// `poll_flush` deliberately does nothing. To get the output sent, keep a clone, and poll the HTTP
+/// connection through its [`ClientTransport::poll_then_flush`].
 #[derive(Clone)]
 pub(super) struct ClientTransport(Arc<Mutex<WriteBufferedStream>>);
 

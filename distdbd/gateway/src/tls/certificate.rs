@@ -48,8 +48,9 @@ impl CertificateSummary {
         })
     }
 
-    /// Whether the certificate is in the last quarter of its validity period. A fixed notice period
-    /// alone would always flag short-lived certificates.
+    /// Whether the certificate is in the last quarter of its validity period. Warnings about client
+    /// certificates require this. Otherwise a short-lived certificate would be reported as expiring
+    /// soon from the day it is issued.
     pub(super) fn is_due_for_renewal(&self) -> bool {
         let [start, end] = [self.start, self.expiry].map(Time::to_unix_duration);
         SystemTime::now() >= SystemTime::UNIX_EPOCH + end - end.saturating_sub(start) / 4
@@ -98,8 +99,8 @@ impl PemFile {
         self.certificates().iter().flatten().filter_map(CertificateSummary::of).collect()
     }
 
-    /// Returns the file's certificate that expires first. Of several with the same subject, such as
-    /// a renewed authority, only the one that expires last counts.
+    /// Returns the certificate in this file that expires first. A certificate is ignored if the
+    /// file also has a renewal of it: one with the same subject and a later expiry.
     pub(super) fn first_to_expire(&self) -> Option<CertificateSummary> {
         let mut all = self.summaries();
         all.sort_by_key(|summary| summary.expiry.to_unix_duration());

@@ -15,9 +15,9 @@ tokio::task_local! {
     static PRESENTED: Cell<Option<CertificateSummary>>;
 }
 
-/// Runs a TLS handshake, and returns its result with a summary of the certificate that the client
-/// has presented. The summary is `None` unless rustls is configured with a
-/// [`CertRecordingVerifier`].
+/// Runs a TLS handshake. Returns its result, and a summary of the certificate that the client has
+/// presented. The summary is captured by [`CertRecordingVerifier`], so it is `None` if rustls does
+/// not use that verifier.
 pub(super) async fn during<T>(
     handshake: impl Future<Output = T>,
 ) -> (T, Option<CertificateSummary>) {

@@ -17,8 +17,9 @@ pub(crate) fn of(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Explains a handshake error in a sentence whose subject is the other end. `ca_flag` is the flag
-/// that sets the authorities which this end trusts.
+/// Describes a failed TLS handshake for the operator, in a sentence that calls the peer "it", such
+/// as "it sent no certificate". `ca_flag` is the command-line flag for the trusted certificate
+/// authorities, to be named in the advice.
 pub(crate) fn explain(error: &Error, ca_flag: &str) -> String {
     match error {
         Error::InvalidCertificate(defect) => {

@@ -15,15 +15,19 @@ use tokio::time::timeout;
 
 use crate::cpu_queue::CpuQueue;
 
-/// How long a client may take to send its first handshake message, and again for all later ones
-/// together. Time in the gateway's queues does not count; the connection limit bounds those queues.
+/// The timeout for a client's first TLS handshake message. The client then gets the same time again
+/// for the rest of the handshake.
+///
+/// Time spent waiting for a worker thread of the gateway does not count. That wait is bounded by
+/// the limit on connections.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
 
 static NEW_HANDSHAKES: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
 static THREADS: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
 
-/// Waits for the client's first bytes, and then polls the handshake `begin(stream)` on the worker
-/// threads.
+/// Runs a TLS handshake on the worker threads, so that its cryptography does not delay other
+/// connections. `begin` creates the handshake's future; it is called only after the client has sent
+/// its first bytes.
 pub(super) async fn run<T, F>(
     stream: TcpStream,
     begin: impl FnOnce(TcpStream) -> F,

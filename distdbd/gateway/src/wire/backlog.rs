@@ -22,27 +22,30 @@ use crate::metrics::AtomicMetric;
 /// holds further bytes.
 pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
 
-/// Streams wait while the total of all unsent responses is too large. One response adds at most
-/// this much to that total, so that a single huge response does not block all streams.
+/// The most bytes that one response counts towards the memory limit for unsent responses, when
+/// deciding whether streams must pause. Without this cap, one huge response could exceed the limit
+/// alone, and block all streams.
 const SHARE_BYTES: usize = 32 * 1024 * 1024;
 
 /// A client that reads nothing for this long counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When unsent responses exceed their memory limit, slow clients are disconnected. A client that
-/// reads this many bytes within the stall timeout does not count as slow.
+/// When unsent responses exceed their memory limit, the gateway disconnects slow clients. A client
+/// is spared if it reads at least this many bytes during one measurement period (`stall_timeout`).
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// When unsent responses take this many times their memory limit, a connection may be closed if any
-/// one of its responses stalls, even if the client reads the others.
+/// If unsent responses grow to this multiple of their memory limit, slow clients are disconnected
+/// more strictly. One stalled response is then enough, even if the client reads its other
+/// responses.
 ///
-/// Memory can grow that far because short reads don't wait for the limit, so a client can send such
-/// requests faster than it reads the responses.
+/// The limit can be exceeded this far because small reads are served without checking it. A client
+/// can send those faster than it reads the responses.
 const OVERRUN_FACTOR: usize = 8;
 
-/// Unsent responses, usually those of one connection, whose progress decides whether their client
-/// is disconnected as too slow. `unsent` and `sent` are their total bytes when the measurement
-/// began.
+/// A set of unsent responses, usually all those of one connection, that is observed to detect a
+/// slow client. If too few of their bytes are read in time, the client is disconnected.
+///
+/// `unsent` and `sent` are the byte totals at the start of the observation.
 #[derive(Default)]
 struct ResponseProgressGroup {
     accounts: Vec<Arc<ResponseBacklogShare>>,
@@ -56,8 +59,8 @@ struct ResponseProgressGroup {
 pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
     bytes_max: usize,
-    /// The sum, over all responses, of their unsent bytes above [`SHARE_BYTES`]. These bytes don't
-    /// count when deciding whether streams must wait.
+    /// The unsent bytes that are ignored when deciding whether streams must pause. Each response
+    /// counts only up to [`SHARE_BYTES`]; this is the sum of the excess of all responses.
     beyond_shares: AtomicMetric,
     accounts: Mutex<BTreeMap<u64, Weak<ResponseBacklogShare>>>,
     last_id: AtomicU64,
@@ -117,9 +120,12 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// Groups the unsent responses in order to find slow clients, largest group first. Normally a
-    /// group is a connection, because one response may just be waiting behind another. At
-    /// `OVERRUN_FACTOR` times the memory limit, each response is its own group.
+    /// Groups the unsent responses, so that each group can be checked for a slow client. The group
+    /// with the most unsent bytes comes first.
+    ///
+    /// Normally a connection's responses form one group, because one response may only be waiting
+    /// behind another. If memory use has reached `OVERRUN_FACTOR` times the limit, each response is
+    /// checked alone.
     fn groups(&self) -> Vec<ResponseProgressGroup> {
         let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
         let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
@@ -140,8 +146,8 @@ impl UnsentResponseBacklog {
         let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
         for ResponseProgressGroup { accounts, unsent, sent } in groups {
             let read = accounts.iter().map(|account| account.sent.get()).sum::<usize>() - sent;
-            // The memory that disconnecting this client would free. A partly sent chunk counts in
-            // full.
+            // The memory that disconnecting this client would free. A buffer that is partly sent
+            // counts with its whole size, because it is freed only as a whole.
             let left: usize = accounts.iter().map(|account| account.unsent.get()).sum();
             if excess > 0 && read < unsent.min(READ_BYTES_MIN) && left > 0 {
                 for account in &accounts {
@@ -152,9 +158,10 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// Waits until the unsent responses are below their memory limit. For a short read
-    /// (`is_short`), each response counts only up to [`SHARE_BYTES`], so that one huge response
-    /// does not block it.
+    /// Waits until the memory of unsent responses is below its limit.
+    ///
+    /// Pass `is_short` if the caller is a small range read. Each unsent response then counts with
+    /// at most [`SHARE_BYTES`], so that one huge response does not hold up small reads.
     pub(crate) async fn space(&self, is_short: bool) {
         loop {
             let freed = self.freed.notified();
@@ -178,8 +185,8 @@ impl UnsentResponseBacklog {
     }
 }
 
-/// Counts the unsent and sent bytes of one response, as its part of the memory limit for responses
-/// that clients have not read yet.
+/// The byte counters of one response: how much is still buffered, and how much was sent. The
+/// buffered bytes count towards the gateway's memory limit for unsent responses.
 #[derive(Debug)]
 pub(crate) struct ResponseBacklogShare {
     backlog: Arc<UnsentResponseBacklog>,

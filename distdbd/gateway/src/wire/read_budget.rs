@@ -10,12 +10,13 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
 use crate::wire::backlog::UnsentResponseBacklog;
 
-/// The memory that all large range reads together may reserve. One thread serves them all, so
-/// allowing more at a time would not make them faster.
+/// The total memory that large range reads may reserve at a time. A higher limit would not make
+/// them faster, because they all run on one thread.
 const LONG_BYTES: u32 = 128 * 1024 * 1024;
 
-/// The memory that all short range reads, such as the pages of a Kubernetes list, may reserve
-/// together. They have their own budget, so that they don't queue behind large reads.
+/// The total memory that small range reads may reserve at a time. A read is small if it expects at
+/// most `SHORT_BYTES_MAX`, like a page of a Kubernetes list. Small reads have their own budget, so
+/// that they don't queue behind large ones.
 const SHORT_BYTES: u32 = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: u32 = SHORT_BYTES / 4;
 
@@ -61,17 +62,18 @@ impl ReadMemoryReservation<'_> {
         self.permit.is_some()
     }
 
-    /// Waits until the memory budget allows a range read to fetch another page. `held` is the size
-    /// of its pages so far. If the read has no reservation yet, this reserves `expected` bytes.
+    /// Waits until a range read may fetch its next page without exceeding the memory budget. `held`
+    /// is the number of bytes that it has fetched so far. `expected` is its estimated total, which
+    /// is reserved now if the read has no reservation yet.
     pub(crate) async fn admit(&mut self, held: usize, expected: usize) {
         if self.permit.is_none() {
             let (lane, bytes) = self.budget.lane(expected);
             self.permit = Some(lane.acquire_many(bytes).await.expect("it is never closed"));
         }
         let reserved = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
-        // Reads that outgrow their memory reservation continue one at a time. Allow twice the
-        // reserved size first: it is only an estimate, and a small error must not make a short read
-        // wait.
+        // A read that needs much more memory than it has reserved must take the `overdraft` lock,
+        // so only one such read runs at a time. The threshold is twice the reservation, because
+        // that is only an estimate, and a small error should not make a read wait.
         let is_outgrown = held > 2 * reserved && reserved < LONG_BYTES as usize;
         if is_outgrown && self.overdraft.is_none() {
             self.overdraft = Some(self.budget.overdraft.lock().await);

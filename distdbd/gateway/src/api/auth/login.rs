@@ -36,9 +36,9 @@ pub(crate) async fn authenticate(
         return Err(Status::AUTH_NOT_ENABLED);
     };
     let _counted = LOGINS.hold(1, LOGINS_MAX).ok_or(Status::TOO_MANY_REQUESTS)?;
-    // Truncate an overlong name or password, so that a queued login holds little memory. The
-    // outcome is the same: the name is still too long to be valid, and bcrypt ignores all but the
-    // first 72 bytes of a password.
+    // Truncate an overlong name or password, so that a login that waits in a queue holds little
+    // memory. This can't change the result: the truncated name is still too long to be valid, and
+    // bcrypt uses only the first 72 bytes of a password.
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }
@@ -50,9 +50,9 @@ pub(crate) async fn authenticate(
     Err(Status::own(Code::Unavailable, "the password keeps being set; try again"))
 }
 
-/// The most attempts for one Authenticate call. Setting the user's password during a login changes
-/// the salt, and so fails the attempt. The login is then retried, because the password may have
-/// been set to the same text.
+/// The most login attempts for one Authenticate call. An attempt fails if the user's password is
+/// set at the same time, because that changes the bcrypt salt. The client's password may still be
+/// correct, so the login is retried with the new salt.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Tries to log in once. Returns the token, or `None` if the user's salt has changed in the
@@ -72,8 +72,9 @@ async fn attempt(
         return Err(AuthRefusal::WrongPassword.into());
     };
     let login = AdmittedLogin { client, user: name, password, salt: facts.salt, digests, attempt };
-    // Verify the password in a separate task, which continues if the client disconnects. The rate
-    // limit counts an unfinished login as failed, even if its password is correct.
+    // Verify the password in a separate task, so that the check finishes even if the client
+    // disconnects. If it were cancelled, the rate limit on password guesses would count a correct
+    // password as a failed guess.
     let token = context.until_deadline(tokio::spawn(login.check(own))).await?;
     token.map_err(|error| Status::own(Code::Internal, error))?
 }

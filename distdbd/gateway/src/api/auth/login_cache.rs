@@ -20,8 +20,8 @@ use crate::password;
 /// without the cost of bcrypt.
 const HASH_TTL: Duration = Duration::from_mins(1);
 
-/// The most entries in each login cache: `HASHES` for accepted passwords, and `REFUSED` for wrong
-/// ones. A missing entry is harmless: the login is handled like a first login.
+/// The most entries in each of the two login caches: `HASHES` (accepted passwords) and `REFUSED`
+/// (wrong passwords). A login that is not cached still works; it is checked in full.
 const ENTRIES_MAX: usize = 16_384;
 
 static KEY: LazyLock<hmac::Key> =
@@ -33,15 +33,17 @@ static REFUSED: LazyLock<Mutex<HashSet<Vec<u8>>>> = LazyLock::new(Mutex::default
 /// digests, so that the caches hold no password.
 pub(super) struct LoginDigests {
     of_hash: Vec<u8>,
-    /// The lookup key in `REFUSED`, the cache of wrong passwords. It covers the auth revision, so
-    /// that any change of users invalidates the entry. The salt would not suffice, because a client
-    /// can set a new password with the old salt.
+    /// This login's key in `REFUSED`, the cache of wrong passwords. The digest includes the auth
+    /// revision, so any change of users invalidates the entry: the password may have become
+    /// correct. The salt alone would not show that, because a client can set a new password with
+    /// the old salt.
     of_refusal: Vec<u8>,
 }
 
 impl LoginDigests {
-    /// Computes a login's lookup keys for the password caches. `facts` must be the daemon's answer
-    /// to `AuthQuestion::Salt` for this user.
+    /// Computes a login's keys in the caches of accepted and of wrong passwords. `facts` supplies
+    /// the user's salt and the auth revision; it must be the daemon's answer to
+    /// `AuthQuestion::Salt` for this user.
     pub(super) fn new(client: IpAddr, user: &str, password: &str, facts: &AuthFacts) -> Self {
         let digest = |text: String| hmac::sign(&KEY, text.as_bytes()).as_ref().to_vec();
         let salted = (&facts.salt, password);

@@ -31,14 +31,15 @@ static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
 });
 
 struct LoginRateLimiter {
-    /// The queues in which logins wait, chosen by client address, so that a flood from one address
-    /// does not delay the others.
+    /// Queues that limit concurrent logins. A hash of the client's address selects the queue, so a
+    /// flood from one address does not delay the others.
     ///
-    /// A login counts as failed until it succeeds. A queue therefore runs fewer than [`BURST`]
-    /// logins at a time, or correct logins alone could trigger the rate limit.
+    /// Each queue admits fewer than [`BURST`] logins at a time. The rate limiter counts a login as
+    /// failed while it is in progress, so with more, even correct logins would be throttled.
     queues: Vec<CpuQueue>,
-    /// The state of the rate limit, indexed by a hash of client address and user. Each failed login
-    /// adds `INTERVAL` to its entry. Once that time has passed, no failure counts any more.
+    /// The rate limiter's state, indexed by a hash of client address and user name. Each entry is
+    /// the time at which all failed logins so far are forgotten. Every failed login moves that time
+    /// `INTERVAL` further into the future.
     forgiven_at: Vec<Mutex<Instant>>,
     hasher: RandomState,
 }
@@ -52,9 +53,10 @@ pub(super) struct LoginAttempt {
 }
 
 impl LoginAttempt {
-    /// Waits until the rate limit on password guesses allows this login. `is_repeated` tells
-    /// whether the same wrong password was tried before. If so, this returns `None`, and does not
-    /// count the login as another guess.
+    /// Waits until the rate limit on password guesses admits this login, and counts it as a guess.
+    ///
+    /// Returns `None`, without counting a guess, if `is_repeated` says that the same wrong password
+    /// was already refused.
     pub(super) async fn begin(
         client: IpAddr,
         user: &str,
@@ -66,9 +68,9 @@ impl LoginAttempt {
         let now = Instant::now();
         let debt = lock(forgiven_at).saturating_duration_since(now) + INTERVAL;
         let delay = debt.saturating_sub(BURST * INTERVAL);
-        // Apply the rate limit before the test for a repeated wrong password. Otherwise a client
-        // could guess without limit which wrong passwords others have tried, and those may be old
-        // passwords.
+        // Enforce the rate limit first, even for a wrong password that was already refused once.
+        // Otherwise an attacker could probe, at full speed, which wrong passwords others have
+        // tried. Those may be the user's old passwords.
         if delay > DELAY_MAX {
             return Err(Status::TOO_MANY_REQUESTS);
         }

@@ -12,13 +12,15 @@ use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};
 use crate::status::Status;
 
-/// A stream with this many watches gets a dedicated connection to the daemon when it needs another.
-/// If it kept using shared connections, its watches would spread over all of them.
+/// Decides which connection to the daemon a client's watch stream gets when its current ones are
+/// full. With fewer watches than this, it joins a shared connection. Otherwise it opens its own, so
+/// that its watches don't spread over all shared connections.
 const SHARING_MAX: usize = 16;
 
-/// The subscriptions of one watch stream, by feed. Dropping this cancels them.
+/// The watches that one client stream has open at the daemon, grouped by the connection (feed) that
+/// carries them. Dropping this cancels them.
 ///
-/// Invariant: the stream has at least one subscription on each feed in `all`.
+/// Invariant: each connection in `all` carries at least one of the stream's watches.
 #[derive(Debug, Default)]
 pub(super) struct WatchFeedSubscriptions {
     pub(super) inbox: Arc<WatchInbox>,
@@ -28,7 +30,8 @@ pub(super) struct WatchFeedSubscriptions {
 #[derive(Debug)]
 struct WatchFeedUsage {
     feed: Arc<WatchFeed>,
-    /// The client's watch id for each subscription's request id.
+    /// Maps the id of each watch request on this connection to the daemon to the watch id that the
+    /// etcd client sees.
     watches: BTreeMap<u64, i64>,
     /// The stream's unanswered `progress` request on this connection to the daemon, if any.
     progress_request: Option<WatchFeedRequestId>,
@@ -45,8 +48,8 @@ impl WatchFeedSubscriptions {
         self.all.get(&request_id.feed)?.watches.get(&request_id.id).copied()
     }
 
-    /// The ids of this stream's watches that were subscribed before the request `request_id`, on
-    /// the same connection to the daemon. A progress report covers only these watches.
+    /// Returns the ids of this stream's watches that the progress request `request_id` covers.
+    /// Those are the watches that were started earlier on the same connection to the daemon.
     pub(super) fn watches_before(
         &self,
         request_id: WatchFeedRequestId,
@@ -55,9 +58,9 @@ impl WatchFeedSubscriptions {
         used.flat_map(move |usage| usage.watches.range(..request_id.id).map(|(_, watch)| watch))
     }
 
-    /// Sends a watch's subscription `request` to the daemon. It prefers a connection that this
-    /// stream already uses, because the daemon reports one common progress revision only for the
-    /// watches of one connection.
+    /// Starts a watch at the daemon, by sending `request`. This prefers a connection that the
+    /// client's stream already uses. The daemon reports progress per connection, so watches on one
+    /// connection share one progress revision.
     pub(super) fn subscribe(
         &mut self,
         pool: &WatchFeedPool,

@@ -27,9 +27,10 @@ const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
 /// The most bytes that protobuf adds to an event in a response, for its tag and length.
 const EVENT_OVERHEAD_BYTES: usize = 5;
 
-/// The state of one etcd watch. `request.from` is the next revision that it has to deliver.
+/// The state of one etcd watch. `request.from` is the next revision to deliver.
 ///
-/// Invariant: all changes before that revision were sent to the client, and no other change was.
+/// Invariant: the client has been sent all of the watch's changes before `request.from`, and none
+/// from there on.
 #[derive(Debug)]
 pub(super) struct EtcdWatchState {
     id: i64,
@@ -41,8 +42,9 @@ pub(super) struct EtcdWatchState {
     /// The events of a partly received revision, and their size in bytes. The daemon splits a large
     /// revision over several messages.
     pending: (Vec<Event>, usize),
-    /// The watch's start revision, if the watch began in the past. If the history is compacted up
-    /// to exactly this revision, its events must be sent without previous values, as in etcd.
+    /// The watch's start revision, if the watch replays history; `None` if it has none to replay.
+    /// It is kept to match etcd: if the store was compacted at exactly this revision, the
+    /// revision's events are sent without `prev_kv`.
     replay_start: Option<u64>,
     may_fragment: bool,
     wants_progress: bool,
@@ -112,9 +114,9 @@ impl EtcdWatchState {
         self.request.from > Some(revision)
     }
 
-    /// Whether the client may be told that this watch has progressed to `revision`. A revision
-    /// below that of the last response is unsafe: a client that reconnects would resume from there,
-    /// and get events twice.
+    /// Whether a progress notification for this watch may name `revision`. It must not be older
+    /// than the last response that the client got. A client that reconnects resumes after the last
+    /// revision it was told, so it would get events twice.
     pub(super) fn may_report_progress_at(&self, revision: u64) -> bool {
         self.sent_revision <= revision
     }
@@ -164,9 +166,9 @@ impl EtcdWatchState {
     }
 
     pub(super) fn on_tick(&mut self) {
-        // A progress notification is due if the watch has sent no event for a whole interval. The
-        // client must have set `progress_notify`, because other clients mistake any response for an
-        // event.
+        // This runs once per `--progress-interval`. If the watch has sent no event since the last
+        // run, it should send a progress notification. That applies only if the client has set
+        // `progress_notify`, because other clients mistake any response for an event.
         self.is_progress_due = self.wants_progress && self.quiet_ticks > 0;
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
     }
@@ -181,8 +183,9 @@ impl EtcdWatchState {
         node: &Arc<NodeHandle>,
         sink: &mut ResponseSink,
     ) -> Result<(), Status> {
-        // Skip events that are older than the watch's next revision. They occur on a lagging
-        // follower, which may apply a write after a watch was created at a later revision.
+        // Skip events from before the watch's start. A lagging follower can send them: the watch
+        // starts after the latest revision that the client may have seen, and the follower may
+        // still be applying older writes.
         if Some(revision) < self.request.from {
             return Ok(());
         }
@@ -199,8 +202,8 @@ impl EtcdWatchState {
             return (*bytes <= ANSWER_BYTES_MAX).then_some(()).ok_or_else(too_long);
         }
         let (mut events, _) = std::mem::take(&mut self.pending);
-        // If the history is compacted up to exactly this revision, remove the events' previous
-        // values. etcd has none in that case, because its compaction deletes them.
+        // Match etcd when a watch starts exactly at the compaction revision: send that revision's
+        // events without `prev_kv`. In etcd, the compaction has deleted those previous values.
         if self.replay_start == Some(revision)
             && events.iter().any(|event| event.prev_kv.is_some())
             && Box::pin(kv::is_compacted(&CallContext::new(node, TIMEOUT), revision - 1)).await?
@@ -237,8 +240,8 @@ impl EtcdWatchState {
         sink.push(&self.response(node));
     }
 
-    /// Builds a response without events for this watch. Its header has the revision up to which the
-    /// watch has no more changes to send. That revision is recorded in `sent_revision`.
+    /// Builds an empty response for this watch, and records its revision in `sent_revision`. That
+    /// revision is the last one that the watch has processed: `request.from - 1`.
     fn response(&mut self, node: &NodeHandle) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
         self.sent_revision = revision;
