@@ -104,8 +104,9 @@ pub(crate) fn run(
     outcome
 }
 
-/// Checks the agent's flags, and reads its seeds and its stored enrolment. If the agent is already
-/// enrolled, an invalid `--join` only causes a warning.
+/// Checks the agent's flags. Returns the `--join` addresses and token, and the agent's stored
+/// enrolment in a cluster, if any. An enrolled agent doesn't need `--join`, so for it an invalid
+/// value only causes a warning.
 fn read_seeds_and_enrolment(
     args: &DaemonArgs,
     data_dir: &Path,

@@ -368,7 +368,8 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 fn user_limit(text: &str) -> Result<usize, String> {
-    // More than 50,000 open requests would not fit into a user's share of the memory.
+    // The upper bound comes from memory: one user's memory budget has no space for more than 50,000
+    // open requests.
     let limit = text.parse().ok().filter(|limit| (16..=50_000).contains(limit));
     limit.ok_or_else(|| "expected a number from 16 to 50000".to_owned())
 }
@@ -405,7 +406,8 @@ impl DaemonArgs {
         Policy { profile, seat_after_stop, memory_bytes: history_size::memory_bytes() }
     }
 
-    /// Returns the limits of raft mode: the size and age of the history, the quota, and the log.
+    /// Returns the retention limits for raft mode: how much history and log are kept, and the
+    /// storage quota.
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping {
             age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
@@ -440,7 +442,8 @@ impl DaemonArgs {
             !self.observer || !self.bootstrap && self.restore.is_none(),
             "--observer can't be used with --bootstrap or --restore: a cluster's first member votes"
         );
-        // Ignore a name that does not resolve now, because it may resolve by the time it is bound.
+        // Ignore a `--listen` host name that does not resolve yet. It may resolve by the time the
+        // daemon binds the port.
         let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
         let is_wildcard = bound.iter().any(|address| address.ip().is_unspecified());
         anyhow::ensure!(
@@ -487,7 +490,8 @@ pub(crate) fn read<A: FromArgMatches>(
         let is_rare = is_rare && !SHORT_HELP_FLAGS.contains(&arg.get_id().as_str());
         arg.hide_short_help(is_rare).hide_env_values(true)
     });
-    // Leave the command unchanged for `--help`, so that the help lists every variable.
+    // Apply the environment variables and the computed defaults to the flags. Skip this for
+    // `--help`, so that the help still lists every variable.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
         command = defaults::apply(variables.apply(command), words);
     }

@@ -52,12 +52,13 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) enum ClientInput {
     /// A client has connected.
     Opened { connection: u64, client: ClientConnection },
-    /// A client has sent a request, which holds the permits in `taken`. The call is boxed because
-    /// the input is moved many times.
+    /// A client has sent a request. `taken` is what the request has reserved under the memory and
+    /// fairness limits. `call` is boxed, because this enum is moved many times.
     Request { id: RequestId, call: Box<Call>, taken: RequestPermits },
     /// A background task or thread has finished a request.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
-    /// An HTTP request has arrived on the metrics port. The driver sends the response's text back.
+    /// An HTTP request for metrics or a health probe has arrived. The event loop sends back the
+    /// response text: `Ok` on success, or `Err` with the reason why the probe fails.
     Scraped(Probe, oneshot::Sender<Result<String, String>>),
     /// A client has disconnected.
     Closed { connection: u64 },

@@ -54,9 +54,9 @@ pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     Ok(base.join(args.node.as_str()))
 }
 
-/// Returns a warning for each environment variable that is ignored because its flag names another
-/// directory. The systemd unit passes both `--data-dir` and `--runtime-dir`, so their variables
-/// have no effect in a node's settings file.
+/// Returns a warning if `DISTDB_DATA_DIR` or `DISTDB_RUNTIME_DIR` is ignored, because `--data-dir`
+/// or `--runtime-dir` names a different directory. This is easy to miss under systemd, whose unit
+/// always passes both flags.
 pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = String> {
     let to_move = "; to keep the data on another disk, see 'distdbctl help storage'";
     let settings = [
@@ -153,8 +153,9 @@ impl SocketDir {
             .filter(|directory| directory.exists())
             .try_for_each(check_owner)
         {
-            // Only warn root about a directory of another user. A packaged daemon runs as its own
-            // user, but this check is run by root, because only root can read the settings.
+            // A directory belongs to another user. If this check runs as root, only warn: the
+            // daemon itself may run as that user. That is so with the package, where only root can
+            // read the settings to check them.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }
@@ -179,8 +180,8 @@ fn create_like(directory: &Path, former: &Metadata) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).create(directory)?;
     let mut mode = former.mode();
     if lchown(directory, None, Some(former.gid())).is_err() {
-        // The former group could not be set. Don't give its permissions to the directory's actual
-        // group: give that group only what all other users have.
+        // The directory could not be given its former group. Its actual group must not inherit that
+        // group's permissions, so copy the permission bits of "others" to the group bits.
         mode = (mode & !0o070) | ((mode & 0o007) << 3);
     }
     fs::set_permissions(directory, fs::Permissions::from_mode(mode))
@@ -262,8 +263,8 @@ pub(crate) fn give_to_owner(file: &File, directory: &Path) {
     }
 }
 
-/// How long to wait before the second attempt to take a lock. A node without data briefly locks the
-/// data directories next to its own, to see whether their daemons are running.
+/// The pause before retrying once to lock a directory. The lock may be held only briefly: a new
+/// node locks the neighbouring data directories to see whether their daemons are running.
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Creates a directory if it does not exist, and locks it until the returned file is closed.

@@ -23,8 +23,8 @@ use crate::control::request_buffer::first_message;
 use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 
-/// The maximum number of clients, which matches what a member allows an agent by default. Each
-/// local user may take a quarter.
+/// The maximum number of clients of an agent. By default, a member accepts no more from one agent.
+/// Each local user may take a quarter.
 const CONNECTIONS_MAX: usize = 2_048;
 
 /// For this long after the link to a member has ended, requests wait for a new link before they
@@ -113,12 +113,16 @@ async fn serve(
 struct AgentOfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
-    /// The request's length in bytes, or `None` to close the connection after this reply.
+    /// The length of the answered request, which is removed from the client's buffer after the
+    /// reply. `None` means that the connection is closed after the reply instead.
     length: Option<usize>,
 }
 
-/// Reads the client's next request, waits a while for a link, and then answers the request locally.
-/// The caller cancels this future when a link comes up, so the request stays in `client.unsent`.
+/// Reads the client's next request while the agent has no link to a member. Waits a while for a
+/// link, and then returns the agent's own reply.
+///
+/// If a link comes up, the caller cancels this future. The request is still in `client.unsent`
+/// then, and is forwarded to the member.
 async fn answer_offline(
     client: &mut ClientAwaitingUplink,
     state: &watch::Receiver<UplinkState>,

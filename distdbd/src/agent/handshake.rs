@@ -24,18 +24,21 @@ use crate::peers::address;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::tls::NodeTlsIdentity;
 
-/// How long a member may take to decide on an agent, which may require waiting for the Raft log.
+/// How long a member may take to admit or refuse a connecting agent. The member may have to wait
+/// until Raft entries are applied, such as the one that enrols the agent.
 pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The reason for refusing an agent whose enrolment and token belong to another cluster.
 pub(super) const OTHER_CLUSTER: &str =
     "it belongs to another cluster; after a restore, agents need new tokens";
 
-/// The reason for refusing a new agent whose name is in use. It may replace the other agent later.
+/// The error text for a new agent whose name belongs to another agent. The refusal is temporary:
+/// the new agent may take over the name once the other one has been absent for long enough.
 pub(super) const NAME_TAKEN: &str =
     "another agent has this name, and is replaced only after it has been away for --replace-after";
 
-/// The reason for refusing a returning agent whose name has passed to another agent.
+/// The error text for a formerly enrolled agent that reconnects after another agent has taken over
+/// its name.
 pub(super) const NAME_LOST: &str = "this agent was replaced or has expired, and another one has \
     its name; it returns once that one has been away for --replace-after, or with another role, \
     has expired";
@@ -47,14 +50,14 @@ pub(crate) struct AgentHello {
     /// If the agent is enrolled: its cluster, and the index of the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
-    /// Proof of a token that the agent has used before, or has ignored because it was already
-    /// enrolled. It is sent instead of `claim`, and only lets an agent whose enrolment has ended
-    /// enrol again with the same key.
+    /// Proof that the agent has its `--join` token, sent instead of `claim` if that token is
+    /// already marked as used. Unlike `claim`, it can't create a new enrolment. It only lets an
+    /// expired or replaced agent enrol again with the same key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
-    /// Set if the agent wants to move here from another member: the number of its clients, so that
-    /// this member can check that it has space for all of them.
+    /// The agent's number of clients, if it wants to move here from another member. This member
+    /// then checks that it can accept them all. `None` if the agent has no link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clients: Option<usize>,
 }
@@ -72,15 +75,16 @@ pub(super) struct AgentTokenClaim {
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentAdmission {
     pub(super) outcome: Result<AgentWelcome, Refusal>,
-    /// Proofs that the sender is a member: one for each secret that it shares with the agent, and
-    /// one for the agent's token.
+    /// Proofs to the agent that the sender is a real member of the cluster. Each shows knowledge of
+    /// one secret: the agent's token, or a secret that the cluster shares with this agent.
     pub(super) proofs: Vec<[u8; 32]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AgentWelcome {
     pub(crate) member: NodeName,
-    /// Whether this member can serve the agent well. If not, the agent looks for a better one.
+    /// Whether this member is up to date and has capacity for the agent's clients. It stays true
+    /// during a short wait for a new leader. If false, the agent looks for a better member.
     pub(crate) is_fresh: bool,
     pub(crate) role: NodeName,
     pub(crate) cluster: ClusterId,
@@ -95,8 +99,9 @@ pub(crate) struct StoredAgentEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
-    /// Identifies the agent's last token, so that the token is not used as a new one again. The
-    /// agent has either enrolled with that token, or ignored it because it was already enrolled.
+    /// The id of the last `--join` token that this agent has used up. A token is used up once the
+    /// agent enrols with it, or is given it while already enrolled. The agent never presents it as
+    /// a new token again.
     pub(crate) invitation: Option<InvitationId>,
     pub(crate) secret: AgentSharedSecret,
     pub(crate) members: Arc<[Member]>,
@@ -166,8 +171,8 @@ impl AgentCredentials {
         Ok(match outcome {
             Ok(welcome) if is_member => Ok((AgentTunnel::new(channel, TunnelSide::Agent), welcome)),
             Ok(_) => Err(Refusal::for_now("it can't prove that it is a member")),
-            // An enrolled agent treats a refusal as final only if it comes from a proven member.
-            // Otherwise any stranger could shut the agent down.
+            // An enrolled agent accepts a permanent refusal only from a peer that has proved that
+            // it is a member. Otherwise anyone on the network could disable the agent.
             Err(Refusal { reason, is_final }) => Err(Refusal {
                 reason: reason.replace(char::is_control, " "),
                 is_final: is_final && (is_member || enrolled.is_none()),

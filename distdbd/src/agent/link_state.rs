@@ -170,7 +170,8 @@ impl UplinkState {
     }
 
     fn status(&self) -> Status {
-        // The fields of `Status` that are omitted here describe stored data, and have defaults.
+        // Build the `Status` from JSON, so that the omitted fields get their serde defaults. They
+        // describe stored data, which an agent doesn't have.
         let status = serde_json::json!({
             "node": self.name, "id": NodeId(0), "cluster": self.cluster, "role": AGENT,
             "ready": false, "reason": self.summary(), "address": "-", "incarnation": 0,

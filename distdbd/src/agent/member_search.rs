@@ -22,11 +22,11 @@ pub(super) struct AgentToMemberLink {
 /// For each address that was tried, the reason why it did not give the agent a link.
 pub(super) type UplinkErrorsByAddress = BTreeMap<String, Refusal>;
 
-/// Tries the addresses in order, and returns the first link to a member that reports being fresh
-/// (up to date and able to serve the agent).
+/// Connects the agent to one of `addresses`, trying them in order. Returns the link to the first
+/// member that is up to date and has capacity for the agent.
 ///
-/// If there is none after each address has had [`ATTEMPT_DELAY`], returns a link to any member:
-/// stale reads and keys in causal or broadcast mode work without a leader.
+/// If none is found after [`ATTEMPT_DELAY`] per address, any member that accepts the agent will do.
+/// Even without a leader, a member serves stale reads, and keys in causal or broadcast mode.
 pub(super) async fn search(
     credentials: AgentCredentials,
     addresses: Vec<String>,

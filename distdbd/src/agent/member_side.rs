@@ -46,42 +46,44 @@ use crate::join::proof;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// An agent's handshake polls until this member has applied the Raft entries that decide on the
-/// agent. This is the first polling interval. It grows, because hundreds of handshakes may be
-/// polling.
+/// While admitting an agent, a member polls until it has applied the Raft entries that enrol the
+/// agent. This is the initial polling interval. It grows, because hundreds of agents may be waiting
+/// at once.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// How long a link stays open after the driver has stopped, to deliver the last replies.
+/// At shutdown, how long the link to an agent stays open after the event loop has stopped, to
+/// deliver the last replies.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 
-/// A copy of the part of the node's state that the links to agents need. The driver updates it.
+/// A copy of the node's state for the tasks that serve agents: the enrolled agents, the members,
+/// and this node's health. The event loop keeps it up to date.
 #[derive(Debug, Default)]
 pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
-    /// The timestamp of the last applied Raft entry. Only this time may expire an agent's
-    /// enrolment. `now` is unsafe for that: it can run ahead if the leader stalls on entries that
-    /// this node lacks.
+    /// The timestamp of the last applied Raft entry. Use it, not `now`, to decide that an agent's
+    /// enrolment has expired. `now` is an estimate, which can run ahead of the log's clock if the
+    /// leader stalls on entries that this node lacks.
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
     version: u32,
     /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
-    /// When this node was last ready and in contact with a leader (`is_fresh`). The wait for an
-    /// election is measured from this time.
+    /// When this node was last ready and in contact with a leader. If the leader is lost, the node
+    /// keeps its agents for up to two election timeouts from this time.
     fresh_at: Option<Time>,
-    /// Whether agents should stay connected to this node. True if `is_fresh`, and also during a
-    /// short wait for a new leader. Otherwise all agents would reconnect during an election, and
-    /// their handshakes would delay the election and the lease renewals after it.
+    /// Whether agents should stay connected to this node: it is up to date, or has only just lost
+    /// its leader. The second case keeps all agents from reconnecting during an election. Their
+    /// handshakes would delay the election, and the lease renewals after it.
     keeps_agents: bool,
     is_leaving: bool,
     turned_away: TurnedAwayAgents,
 }
 
 impl AgentRegistry {
-    /// Returns the findings that `distdbctl explain` shows about agents that this member has
-    /// recently refused, including those whose name another agent still holds.
+    /// Lists the agents that this member has recently refused, for `distdbctl explain`. This
+    /// includes temporary refusals, where another agent has the same name.
     pub(crate) fn turned_away(&self) -> Vec<Fact> {
         self.turned_away.facts(|name, key| self.agents.get(name, key, self.now).is_some())
     }
@@ -91,8 +93,9 @@ impl AgentRegistry {
         node.agents().is_some_and(|(agents, _)| !Arc::ptr_eq(agents, &self.agents))
     }
 
-    /// Copies the current state from `node`. Returns whether the change is urgent enough to wake
-    /// all links to agents, of which there may be thousands.
+    /// Copies the current state from `node`. Returns true if the tasks that serve agents must be
+    /// woken: the members have changed, an agent was revoked, or `keeps_agents` has changed. Other
+    /// changes wake nobody, because there may be thousands of these tasks.
     pub(crate) fn update(&mut self, node: &Node, now: Time, is_leaving: bool) -> bool {
         let Some((agents, stamp)) = node.agents() else { return false };
         let own = member_of(&node.hello());
@@ -200,7 +203,8 @@ impl MemberSideAgentServer {
             let tunnel = AgentTunnel::new(channel, TunnelSide::Member);
             let inputs = self.shared.inputs.clone();
             let index = enrolment.index;
-            // Sending fails only if the driver has stopped, and then the process is ending.
+            // Tell the event loop that the agent is connected. This fails only if the process is
+            // exiting.
             let _ = inputs.send(PeerInput::AgentLink { index, is_up: true }).await;
             let error = self.serve(tunnel, &agent, request, index).await;
             agent.gone.cancel();
@@ -217,10 +221,12 @@ impl MemberSideAgentServer {
         proof::of_member(&verifier, &claim.proof, binding)
     }
 
-    /// Returns the agent's enrolment, and proposes one first if necessary.
+    /// Admits a connecting agent, and returns its enrolment. If it is not enrolled yet, proposes
+    /// that through Raft and waits.
     ///
-    /// This member refuses an agent permanently only after applying the log entries that the agent
-    /// refers to. So a member that lags never mistakes an agent for a revoked one.
+    /// The agent names the log index of its enrolment or token. This member applies the log up to
+    /// there before it refuses permanently. Otherwise a lagging member could take an agent that it
+    /// doesn't know yet for a revoked one.
     async fn admit(
         &self,
         request: &AgentEnrolRequest,
@@ -240,9 +246,10 @@ impl MemberSideAgentServer {
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                // Find the invitation with which the agent may enrol. A new token (`claim`) counts
-                // if its proof is valid. An old token (`used_claim`) may only restore the agent's
-                // former enrolment, so that it can't undo a revocation.
+                // Find the invitation (the cluster's record of a token) that allows this agent to
+                // enrol. A new token (`claim`) needs only a valid proof. An already used token
+                // (`used_claim`) works only for an expired or replaced agent, so that a revoked
+                // agent can't come back with it.
                 let proven =
                     |claim: &AgentTokenClaim| self.prove(claim, binding).map(|_| claim.invitation);
                 let returns_with = |shown| agents.invitation_for_return(request, shown, now);
@@ -267,8 +274,10 @@ impl MemberSideAgentServer {
         Err(Refusal::for_now("it lags, or can't reach a majority; run distdbctl explain there"))
     }
 
-    /// Returns why the agent can't be enrolled now, or `None` if it can. May also record the
-    /// refusal for `explain`, and propose to replace an agent of the same name and role.
+    /// Returns why the agent can't be enrolled now, or `None` if it can.
+    ///
+    /// It has two side effects. It may record the refusal for `distdbctl explain`. If another agent
+    /// has the same name and role, it may propose to replace that agent.
     fn refusal(
         &self,
         registry: &AgentRegistry,
@@ -279,9 +288,9 @@ impl MemberSideAgentServer {
         let AgentEnrolRequest { name, key, invitation, .. } = request;
         let (reason, is_final) = match verdict {
             AgentVerdict::AwaitsName { is_returning } => {
-                // Another agent holds the name. Propose to replace that agent if that is allowed.
-                // The name may stay taken for long, so refuse for now instead of waiting; the new
-                // agent will retry.
+                // Another agent has this name. If it has the same role, propose to replace it. That
+                // succeeds only once it has been absent for long enough, so don't wait: refuse
+                // temporarily, and let the new agent retry.
                 if registry.agents.replaceable(request, registry.now).is_some() {
                     self.propose(request.clone());
                 }
@@ -298,7 +307,8 @@ impl MemberSideAgentServer {
             }
         };
         let refusal = Refusal { reason, is_final: is_final && registry.is_fresh };
-        // Record only agents with a valid token or a known key, since anybody can claim a name.
+        // Record the refusal for `distdbctl explain`, but only if the agent has a valid token or a
+        // known key. Otherwise anybody could fill that list with made-up names.
         if registry.is_fresh && (invitation.is_some() || registry.agents.has_known(*key)) {
             registry.turned_away.note(name, *key, &refusal);
         }
@@ -317,10 +327,10 @@ impl MemberSideAgentServer {
         self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
-    /// Proposes a Raft entry that keeps an agent's enrolment from expiring, if one is due.
+    /// Proposes a Raft entry that extends the agent's enrolment, unless the last renewal is recent.
     ///
-    /// `secret` becomes the newer of the two secrets that the agent shares with the cluster. To
-    /// renew without invalidating either, pass the older of the two.
+    /// The cluster keeps two secrets that it shares with the agent. A renewal makes `secret` the
+    /// newest, and drops the oldest. To keep both valid, pass the oldest as `secret`.
     fn renew(
         &self,
         known: &AgentEnrolment,
@@ -332,8 +342,9 @@ impl MemberSideAgentServer {
         }
     }
 
-    /// Runs the link to an agent until the connection fails, this node stops, or the enrolment made
-    /// by log entry `index` ends. Returns the reason.
+    /// Serves a connected agent, and returns the reason once the link ends: the connection has
+    /// failed, this node is stopping, or the agent's enrolment has ended. `index` is the Raft log
+    /// index of that enrolment.
     async fn serve(
         mut self,
         mut tunnel: AgentTunnel,
@@ -375,12 +386,12 @@ impl MemberSideAgentServer {
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // Renew the enrolment. A new shared secret invalidates the oldest, so generate one only
-            // if the agent has confirmed the newest. Otherwise the agent could be left without a
-            // valid secret.
+            // Renew the agent's enrolment, so that it does not expire. A renewal normally replaces
+            // the older of the two secrets that the cluster shares with the agent. Do that only if
+            // the agent has confirmed the newer one, or it could be left without a valid secret.
             //
-            // A node that is out of date sends no secret, and so gets no confirmation. It renews
-            // with an existing secret, so that the agent does not expire.
+            // If this member is out of date, it sends the agent no secret to confirm. It then
+            // renews without changing the secrets.
             if confirmed_secret == Some(roster.1) {
                 self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
             } else if !is_fresh {
@@ -396,9 +407,11 @@ const NOT_FINALIZED: &str = "another agent has this name; to replace it, run dis
 const TOKEN_IS_FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";
 
-/// Serves the agent's clients until the agent acknowledges a shared secret that this member has
-/// sent, and returns that secret. Sets `is_full` if a client is refused because the agent's role
-/// has no connections left on this member.
+/// Serves the clients that an agent relays. Returns when the agent confirms that it has received a
+/// shared secret, and returns that secret.
+///
+/// Sets `is_full` if a client is refused because the agent's role has reached its connection limit
+/// on this member.
 async fn serve_clients(
     tunnel: &mut AgentTunnel,
     clients: &AgentClientAcceptor,

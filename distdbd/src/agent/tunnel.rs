@@ -33,8 +33,9 @@ const FRAME_BYTES_MAX: usize = 128 * 1024;
 /// The maximum number of stream messages that are queued for the link, and sent in one write.
 const QUEUED_MESSAGES_MAX: usize = 16;
 
-/// The link is closed if its send buffer exceeds this size, because the other side is not reading.
-/// Only control messages and refusals can pile up: stream data has backpressure.
+/// The link between an agent and a member is closed if more than this many bytes wait to be sent:
+/// the other side is not reading. Client data has backpressure, so only control messages and
+/// refusals of clients can pile up.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The kernel closes a link if sent bytes stay unacknowledged for this long (`TCP_USER_TIMEOUT`).
@@ -53,7 +54,9 @@ pub(crate) enum TunnelControl {
     Open { stream: u64, uid: u32 },
     /// From the member: a heartbeat. If `is_fresh` is false, the agent looks for a better member.
     Beat { is_fresh: bool },
-    /// From an up-to-date member: the list of all members, and the agent's current shared secret.
+    /// From the member, while it is up to date: the list of all members, and a secret for the agent
+    /// to store. Members prove their identity with that secret if the agent doesn't know their
+    /// keys.
     Roster(Arc<[Member]>, AgentSharedSecret),
     /// From the agent: confirms that it has received this shared secret.
     Received(AgentSharedSecret),
@@ -143,7 +146,8 @@ impl AgentTunnel {
     pub(super) fn serve(&mut self, served: Arc<ServedStream>, permit: ConnectionPermit) {
         let id = served.stream.id;
         self.streams.insert(id, Arc::clone(&served.stream));
-        // Dropping the tunnel aborts the task below. The guard closes the stream in that case, too.
+        // This guard closes the stream when the task below ends, even if the task is aborted
+        // because the tunnel is dropped.
         let closes = served.stream.closed.clone().drop_guard();
         self.pumps.spawn(async move {
             served.pump().await;
@@ -229,8 +233,8 @@ impl AgentTunnel {
     }
 }
 
-/// At the agent, the streams' tasks keep running, so that clients still get the replies that have
-/// already arrived.
+/// On the agent's side, dropping the tunnel detaches the per-client tasks instead of aborting them.
+/// So they can still deliver the replies that have already arrived.
 impl Drop for AgentTunnel {
     fn drop(&mut self) {
         if self.side == TunnelSide::Agent {

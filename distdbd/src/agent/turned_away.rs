@@ -41,8 +41,8 @@ impl TurnedAwayAgents {
         }
     }
 
-    /// Returns a fact for each refused agent, except those that have enrolled since, for example
-    /// through another member.
+    /// Returns a line for `distdbctl explain` about each recently refused agent. Omits agents that
+    /// have enrolled since, for example through another member.
     pub(super) fn facts(&self, is_enrolled: impl Fn(&NodeName, PublicKey) -> bool) -> Vec<Fact> {
         let mut all = self.lock();
         all.retain(|(name, key), _| !is_enrolled(name, *key));

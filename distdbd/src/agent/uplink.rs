@@ -38,9 +38,9 @@ use crate::process::DaemonError;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// While its member is out of date or full, an agent searches for a better one, with pauses that
-/// grow up to this limit. The limit is high because, without a leader, the agents' handshakes
-/// compete with those of voters that reconnect.
+/// The longest pause between an agent's searches for a better member, while its current one is out
+/// of date or full. It is long because the cluster may have no leader. Frequent handshakes from
+/// agents would then slow down the voters' attempts to reconnect.
 const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The pause before trying again to save the enrolment after a disk error.
@@ -76,8 +76,8 @@ impl AgentUplink {
         (Self { credentials, seeds, election_timeout, state, enrolment_to_save }, states)
     }
 
-    /// Keeps the agent linked to a member. Returns only if the agent is not enrolled yet, and its
-    /// token is denied.
+    /// Keeps the agent connected to a member, normally forever. It returns an error only if a new
+    /// agent can't enrol, because the cluster has refused it permanently.
     pub(super) async fn run(mut self) -> DaemonError {
         let mut found = search(self.credentials.clone(), self.addresses(None)).await;
         loop {
@@ -105,11 +105,12 @@ impl AgentUplink {
         }
     }
 
-    /// Runs after the cluster has refused this agent permanently. Keeps contacting all members, so
-    /// that `distdbctl explain` on each of them lists the agent. Returns a link once a new token
-    /// has enrolled the agent again.
+    /// Keeps contacting all members after the cluster has refused this agent permanently, so that
+    /// `distdbctl explain` on each of them lists the agent. Returns a link once a new token has
+    /// enrolled the agent again.
     ///
-    /// A member that accepts the old enrolment has missed the revocation, and is ignored.
+    /// If a member still accepts the old enrolment, it has not learned of the revocation yet, so it
+    /// is ignored.
     async fn remind_members(&mut self) -> AgentToMemberLink {
         let known = self.credentials.enrolled.clone().expect("a new agent exits instead");
         let refused = (known.cluster, known.index);
@@ -170,9 +171,12 @@ impl AgentUplink {
         search(self.credentials.clone(), addresses).await
     }
 
-    /// Relays clients over `link`, and fails if the link breaks. While the member reports that it
-    /// is out of date or full, searches for another one. Returns that search's result if it finds a
-    /// better member, or learns that this agent is revoked.
+    /// Relays the agent's clients over `link`. While the member is out of date or full, this also
+    /// searches for a better one. Returns:
+    ///
+    /// - `Ok(Ok(_))` with the link to a better member;
+    /// - `Ok(Err(_))` if a member has refused this agent permanently;
+    /// - `Err(_)` if `link` has broken.
     async fn relay(
         &mut self,
         link: AgentToMemberLink,
@@ -253,8 +257,8 @@ impl AgentUplink {
 
     /// Stores the member list and the shared secret that an up-to-date member has sent.
     ///
-    /// Receiving them proves that the agent is already enrolled, so its token is also marked as
-    /// used. An unused token would let the agent enrol again after a later revocation.
+    /// Only an enrolled agent receives these, so this also marks the agent's `--join` token as
+    /// used. If the token stayed unused, the agent could enrol with it again after being revoked.
     fn on_roster(&mut self, members: Arc<[Member]>, secret: AgentSharedSecret) {
         let Some(known) = self.credentials.enrolled.clone() else { return };
         let token = self.credentials.token.as_ref().filter(|token| token.cluster == known.cluster);

@@ -12,8 +12,8 @@ use crate::args::address;
 /// The file in which an agent stores its enrolment, which includes its name.
 pub(crate) const AGENT_ENROLMENT: &str = "agent.json";
 
-/// Gives `--node` and `--listen` defaults if `--secret-file` or `--agent` is set. The default of
-/// `--listen` is an empty placeholder, because the real address depends on the seeds.
+/// Makes `--node` and `--listen` optional if `--secret-file` or `--agent` is set. `--listen` then
+/// defaults to an empty string. The real address is chosen later, because it depends on `--join`.
 pub(super) fn apply(command: Command, words: &[OsString]) -> Command {
     let given = command.clone().ignore_errors(true).try_get_matches_from(words);
     let is_agent =

@@ -4,8 +4,9 @@ use crate::process::memory;
 
 const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
 
-/// The upper limit of the default history size. A compaction keeps half of it, which covers more
-/// than the five minutes that a paginated list may take in a busy Kubernetes cluster.
+/// The upper limit of the default for `--history-size`. Compaction keeps half of this size. In a
+/// busy Kubernetes cluster, that is still more than five minutes of history, which is how long a
+/// paginated list may take.
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 pub(crate) fn history_bytes() -> u64 {

@@ -19,8 +19,8 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     })
 }
 
-/// Whether `path` may only seem missing because of the systemd unit's `ProtectHome=` or
-/// `PrivateTmp=`.
+/// Whether systemd may be hiding `path` from the daemon: it is not found, and lies in a directory
+/// that `ProtectHome=` or `PrivateTmp=` hides.
 fn is_hidden_by_unit(path: &Path) -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
         && ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|hidden| path.starts_with(hidden))

@@ -34,15 +34,16 @@ use crate::process::descriptors::DescriptorLimits;
 /// The pause after `accept` has failed, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long an incoming handshake waits for this node to finish joining its cluster. This must be
-/// shorter than the dialling node's timeout.
+/// If a member dials this node before this node has finished joining the cluster, the handshake
+/// waits at most this long for the join. It must be shorter than the dialling member's timeout.
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Refused connections are logged at most once per this interval, since anybody can cause them.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum number of denied requests to join that are logged per [`REFUSAL_LOG_INTERVAL`]. It
-/// is higher than for other refusals, because an operator is usually waiting for the outcome.
+/// How many denied join requests are logged per [`REFUSAL_LOG_INTERVAL`]. Other refused connections
+/// get only one line per interval. Joins get more, because an operator is usually waiting to see
+/// why one fails.
 const DENIALS_LOGGED_MAX: u32 = 16;
 
 /// Accepts connections on the peer port until the process ends, and spawns a task for each
@@ -200,8 +201,9 @@ async fn receive_node(
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
-        // The member that admitted this node may dial it before it has saved its membership. Wait
-        // for the join to finish, instead of refusing that member.
+        // This node may be in the middle of joining: the member that admitted it can dial it before
+        // this node has saved its membership. Wait for the join to finish, instead of refusing that
+        // member.
         drop(tokio::time::timeout(JOIN_WAIT_MAX, shared.joining.lock()).await);
     }
     let theirs = greeting.hello.clone();
@@ -245,8 +247,8 @@ async fn receive_node(
         if is_removed && !greeting.is_left_behind_by(ours.generation) {
             return channel.refuse_removed().await;
         }
-        // If this node has just joined, members that it has not heard of yet will dial it. That is
-        // expected, so the refusal is not logged.
+        // Refuse the peer. Returning an error logs the refusal, so return `Ok` in one expected
+        // case: this node has just joined, and is dialled by a member that it doesn't know yet.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
     }
@@ -256,8 +258,8 @@ async fn receive_node(
     } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
         remote_report::give(channel, &greeting, shared).await?;
     } else if ours.hello.is_dialler_to(theirs.node) {
-        // Links are dialled by the node with the smaller id, which is this one. The peer has
-        // connected only to ask for that.
+        // Of two nodes, the one with the smaller id opens their link. That is this node, so the
+        // peer has connected only to ask this node to dial it back.
         let Hello { node, incarnation, address, .. } = theirs;
         let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
     } else {
@@ -266,8 +268,8 @@ async fn receive_node(
     Ok(())
 }
 
-/// Whether the hello comes from a member that already has a link to this node. The sender may be a
-/// second process with that identity, or the idle link may have ended unnoticed.
+/// Whether the connecting peer identifies itself as a member that already has a link to this node.
+/// Then either a second process runs as that member, or the old link has died unnoticed.
 fn is_connected_already(theirs: &Hello, shared: &SharedPeerState) -> bool {
     let ours = shared.view.borrow();
     matches!(theirs.purpose, Purpose::Messages | Purpose::Join)

@@ -37,18 +37,19 @@ use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 /// The pause between two rounds of checking that peers can reach this node's advertised address.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// While a peer can't reach the advertised address, each check asks all members. The pause between
-/// checks is then at least this time multiplied by the number of members. That limits the load when
-/// one member can dial nobody, which makes the checks of all others fail.
+/// While a peer can't reach this node, each check of its advertised address involves all members.
+/// To limit that load, the pause between checks is then at least this time per member. A single
+/// member that can dial nobody puts all other nodes into this state.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// How often the seeds' host names are resolved again. The routes to the seeds determine which of
-/// this machine's addresses is preferred.
+/// How often the host names in `--join` are resolved again. This node prefers to advertise the
+/// local address from which it reaches those hosts, so it needs their current IP addresses.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 
 /// Periodically checks that peers can reach this node's advertised address.
 pub(crate) struct AddressMonitor {
-    /// How the address was detected. `None` if the operator has set it; then it is never changed.
+    /// How the advertised address was detected automatically. `None` if the operator has configured
+    /// the address, in which case the monitor never changes it.
     detection: Option<AddressDetection>,
     seeds: Vec<String>,
     secret: Option<ClusterSecret>,
@@ -69,8 +70,11 @@ impl AddressMonitor {
         }
     }
 
-    /// Checks the address until the process ends, or turns out to duplicate another running node.
-    /// Sends a second listener to `listeners` if an address of the other IP version needs one.
+    /// Keeps checking this node's advertised address. Stops early if another process turns out to
+    /// run as the same member.
+    ///
+    /// If the node needs to listen on the other IP version too, the new listener is sent to
+    /// `listeners`.
     pub(super) async fn run(
         mut self,
         shared: SharedPeerState,
@@ -100,8 +104,9 @@ impl AddressMonitor {
             let unchecked = |state| detected.filter(|_| state == AddressState::Unchecked);
             shared.addresses.set_unchecked(unchecked(state).map(|address| address.ip()));
             if self.detection.is_some() || members > 0 {
-                // Resolve the seeds' names, to ask the seeds whether they can reach this node. Give
-                // up as soon as a member is connected, because that member can be asked instead.
+                // Without a link to a member, ask the `--join` hosts to test this node's address,
+                // so resolve their names. Stop resolving as soon as a member connects, because that
+                // member can run the test instead.
                 let seeds = tokio::select! {
                     biased;
                     _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),

@@ -35,25 +35,25 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// once if it dials this node.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// If a member accepts this many consecutive requests to dial back, but no link results, it is
-/// assumed to be unable to reach this node.
+/// After this many requests in a row to dial back, which a member has accepted without opening a
+/// link, this node concludes that the member can't reach it.
 const ANSWERS_WITHOUT_LINK_MAX: u32 = 3;
 
-/// After a successful handshake with a member, wait at least this long before dialling it again.
-/// The link may still be coming up, for example because that member has to dial back.
+/// The minimum pause before dialling a member again after a successful handshake. The link may not
+/// be up yet, for example if the handshake only asked that member to dial back.
 const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 
-/// Each member beyond this number adds [`PAUSE_PER_MEMBER`] to the minimum pause between attempts.
-/// All members dial a node that joins or starts, and a handshake costs as much as dozens of
-/// messages.
+/// In a large cluster, nodes dial less often: each member beyond this number adds
+/// [`PAUSE_PER_MEMBER`] to the minimum pause between attempts. Otherwise a node that joins or
+/// starts would be flooded with handshakes, each as costly as dozens of messages.
 const SMALL_CLUSTER_MEMBERS: usize = 8;
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// The number of attempts to dial an absent non-voter or a seed at the normal rate, before a longer
-/// pause between attempts applies.
+/// Peers that are not urgently needed, such as absent non-voters, are dialled this many times at
+/// the normal rate. After that, they are retried more slowly.
 const EAGER_ATTEMPTS: u32 = 10;
-/// Absent non-voters are dialled rarely: the pause for each is this time multiplied by the number
-/// of absent members. So these slow retries add up to about ten attempts a second.
+/// Slows down the dialling of absent non-voters. Each is retried after this time multiplied by the
+/// number of absent members. So these retries total about ten per second, however many are absent.
 const PAUSE_PER_ABSENT_MEMBER: Duration = Duration::from_millis(100);
 
 /// The pause between attempts to dial a `--join` address while there is a leader and all voters are
@@ -63,17 +63,18 @@ const SEED_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 struct DialState {
     address: String,
-    /// Whether to dial this peer again after a failed attempt. It is false, for example, if the
-    /// peer has asked to be dialled, but is not in this node's member list yet.
+    /// Whether to keep dialling this peer after a failed attempt. If false, it gets only one
+    /// attempt. An example is a peer that has asked to be dialled back, but is not in this node's
+    /// member list yet.
     is_wanted: bool,
     phase: DialPhase,
     pause: Duration,
     /// The number of consecutive handshakes that succeeded without resulting in a link.
     answers_without_link: u32,
     was_linked: bool,
-    /// Set if reaching this peer is not urgent, as for a non-voter. It holds the longer pause
-    /// between attempts, and counts the attempts: that pause applies after [`EAGER_ATTEMPTS`] of
-    /// them.
+    /// The longer pause between attempts for a peer that is not urgently needed, such as a
+    /// non-voter, and the number of attempts so far. The pause applies only after
+    /// [`EAGER_ATTEMPTS`] attempts. `None` for a peer that is always dialled at the normal rate.
     slow_retry: Option<(Duration, u32)>,
     /// The error of the latest attempt, or an empty string. A repeated error is not logged again.
     last_error: String,
@@ -83,7 +84,7 @@ struct DialState {
 enum DialPhase {
     Waiting(Instant),
     Trying,
-    /// There has been a link since this time.
+    /// The peer is connected, and has been since this time.
     Linked(Instant),
 }
 
@@ -144,9 +145,9 @@ impl PeerDialler {
         None
     }
 
-    /// Whether this node has not joined a cluster yet, and has also failed at every address other
-    /// than `seed`. Only then is a denial from `seed` final, because a single address may belong to
-    /// an unrelated node.
+    /// Whether a denial of this node's join request by `seed` is final. It is final only if the
+    /// node has not joined yet, and all other `--join` addresses have failed too. One denial is not
+    /// enough, because that address may belong to an unrelated node.
     fn have_other_seeds_failed(&self, seed: &DialTarget) -> bool {
         !self.has_joined()
             && self
@@ -191,11 +192,11 @@ impl PeerDialler {
             let now = Instant::now();
             let phase = match &target {
                 DialTarget::Member(id) if is_linked(id) => DialPhase::Linked(now),
-                // A member dials the seeds only as a fallback, so let it try the members' known
-                // addresses first.
+                // Once this node has joined, the `--join` addresses are only a fallback. Delay
+                // dialling them, so that the members' known addresses are tried first.
                 DialTarget::Seed(_) if has_joined => DialPhase::Waiting(now + PAUSE_MAX),
-                // Of two nodes, the one with the smaller id opens the link. Here that is the other
-                // member, so give it time to dial before asking it to.
+                // The other member has the smaller id, so it is the one that opens the link. Give
+                // it time to do so, before dialling it to ask for a call back.
                 DialTarget::Member(id) if !view.hello.is_dialler_to(*id) => {
                     DialPhase::Waiting(now + size_pause)
                 }
@@ -216,9 +217,11 @@ impl PeerDialler {
         self.update_slow_retries();
     }
 
-    /// Decides which peers are dialled at a slower rate because reaching them is not urgent. While
-    /// there is a leader, these are the non-voters, and the seeds if all voters are connected. The
-    /// leader itself does not slow down for a member that it has never been connected to.
+    /// Decides which peers are dialled at a slower rate. Without a leader, none are. With a leader:
+    ///
+    /// - non-voters are, but the leader keeps the normal rate for those that it has never been
+    ///   connected to;
+    /// - `--join` addresses are, as long as all voters are connected.
     fn update_slow_retries(&mut self) {
         let view = self.shared.view.borrow();
         self.shared.link_errors.retain(|node| view.members.contains_key(node));
@@ -247,7 +250,8 @@ impl PeerDialler {
             DialEvent::Linked(peer, incarnation) => {
                 self.linked.insert(peer, incarnation);
                 self.shared.link_errors.clear(peer);
-                // A member that has just connected to this node may not be among the targets yet.
+                // A member that has just connected may have no entry yet in `targets`, the peers to
+                // dial.
                 if let Some(state) = self.targets.get_mut(&DialTarget::Member(peer)) {
                     state.phase = DialPhase::Linked(Instant::now());
                     state.answers_without_link = 0;
@@ -271,8 +275,8 @@ impl PeerDialler {
     fn on_tried(&mut self, target: DialTarget, outcome: Result<(), HandshakeError>) {
         let has_joined = self.has_joined();
         let Some(state) = self.targets.get_mut(&target) else { return };
-        // Note whether the dialled member still has no link. That can be so even after a successful
-        // handshake: a member with a smaller id opens the link itself, by dialling back.
+        // `awaited` is the dialled member, if there is still no link to it. A successful handshake
+        // does not imply a link: if that member has the smaller id, it must still dial back.
         let awaited = match target {
             DialTarget::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
             DialTarget::Member(_) | DialTarget::Seed(_) => None,
@@ -308,9 +312,11 @@ impl PeerDialler {
         }
     }
 
-    /// Handles a member's request to be dialled back. Ignores it if an attempt is under way, or if
-    /// that process of the member is already linked: a second link would end the first, and lose
-    /// its messages.
+    /// Dials a member that has asked to be dialled back. `incarnation` identifies the current run
+    /// of its process.
+    ///
+    /// Does nothing if an attempt is under way, or if that same process is already connected. A
+    /// second link would replace the first, and lose the messages in flight.
     fn on_knocked(&mut self, node: NodeId, incarnation: Incarnation, address: String) {
         if self.linked.get(&node) == Some(&incarnation) {
             return;
@@ -352,9 +358,9 @@ impl PeerDialler {
             let outcome = match target {
                 DialTarget::Seed(_) => join::request_any(&address, &seeds, &shared).await,
                 DialTarget::Member(node) => match dial_member(node, &address, &shared).await {
-                    // The dialled member does not know this node. The member that admitted this
-                    // node may have crashed before it told the others, so ask the dialled member to
-                    // admit it again.
+                    // The dialled member doesn't know that this node has joined. The member that
+                    // admitted this node may have crashed before telling the others. So send the
+                    // join request again, to the dialled member.
                     Err(HandshakeError::RefusedBy(refused))
                         if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
                     {
@@ -433,8 +439,9 @@ impl DialState {
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    /// Logs a new error, and schedules the next attempt. If this attempt has led to a link, the
-    /// driver reports that separately, before or after this call.
+    /// Handles the end of an attempt to dial: logs its error if that is new, and schedules the next
+    /// attempt. If the attempt has opened a link, a separate `DialEvent::Linked` reports that,
+    /// before or after this call.
     fn on_tried(
         &mut self,
         target: &DialTarget,
@@ -474,8 +481,8 @@ async fn dial_member(
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    // Check for an injected partition before the handshake, too. Otherwise the member would briefly
-    // count this node as connected.
+    // If fault injection has cut off this member, fail before the handshake. With only the check
+    // after it, the member would briefly see this node as connected.
     if ours.members.get(&node).is_some_and(|member| shared.faults.is_cut_off(&member.name)) {
         return Err(HandshakeError::Fault);
     }

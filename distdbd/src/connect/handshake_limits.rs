@@ -16,14 +16,15 @@ use tokio::time::timeout;
 
 use crate::peers::handshake::HandshakeError;
 
-/// How long an agent may wait for its handshake to begin. After a longer wait, the agent might time
-/// out during the handshake, and a busy member would spend all its time on handshakes that never
-/// finish.
+/// How long a connecting agent may be queued before this member starts its handshake. After that,
+/// the agent is refused. It might otherwise time out mid-handshake, and a busy member would spend
+/// all its time on handshakes that never finish.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How many times an agent's handshake yields before it begins, so that the accept loop can take up
-/// to this many more connections. That keeps the kernel's backlog short: agents wait in this
-/// process instead, where the connections of members can overtake them.
+/// How many times the task for an agent's handshake yields before it starts. Each yield lets the
+/// accept loop take one more connection from the kernel's backlog. So waiting agents queue in this
+/// process, where members can overtake them, and not in the backlog, where members would wait
+/// behind them.
 const ACCEPTS_PER_AGENT: usize = 4;
 
 /// Waits until an agent's handshake may begin, or fails after [`WAIT_MAX`]. Refusing an agent at
@@ -41,7 +42,8 @@ pub(super) async fn wait_for_agent_slot() -> Result<(), HandshakeError> {
 pub(super) struct PendingHandshake {
     pub(super) source: IpAddr,
     pub(super) task: JoinHandle<()>,
-    /// Set by `task` once the first packet shows that the peer is an agent.
+    /// Whether the connecting peer is an agent. The handshake's task sets this when it sees the
+    /// first packet.
     pub(super) is_agent: Arc<AtomicBool>,
 }
 
@@ -56,8 +58,9 @@ impl HandshakeLimiter {
         Self { others: pool(others_max), agents: pool(agents_max) }
     }
 
-    /// Adds a handshake, and aborts older ones if a limit is exceeded. Handshakes that have turned
-    /// out to be from agents move to the agents' pool first.
+    /// Registers a new unfinished handshake, and aborts older ones if there are too many. Agents
+    /// have their own limit, so handshakes that have been recognised as agents' are first moved to
+    /// that pool.
     pub(super) async fn add(&mut self, new: PendingHandshake) {
         let is_agent = |pending: &PendingHandshake| pending.is_agent.load(Ordering::Relaxed);
         while let Some(at) = self.others.open.iter().position(is_agent) {
@@ -85,8 +88,9 @@ impl HandshakePool {
         }
     }
 
-    /// Returns the handshake to abort if the pool is over its limit, or if `source` holds more than
-    /// half of that limit. It picks the oldest handshake of the address that has the most.
+    /// Returns the index of the handshake to abort: the oldest one from the IP address that has the
+    /// most. Returns `None` while both limits hold: `open_max` handshakes in total, and half of
+    /// that from `source`.
     fn index_to_evict(&self, source: IpAddr) -> Option<usize> {
         let mut sources = self.open.iter().map(|pending| pending.source);
         let own = sources.clone().filter(|other| *other == source).count();

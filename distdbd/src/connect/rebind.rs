@@ -13,8 +13,8 @@ use crate::directories;
 use crate::join::own_address;
 use crate::peers::{PeerLinkClusterView, address};
 
-/// The pause between two DNS look-ups of the `--listen` host name. These add little load, because
-/// peers already resolve a missing member's name more often, each time that they dial it.
+/// The pause between two DNS look-ups of the `--listen` host name. The extra DNS load is small:
+/// peers that can't reach this node already look up its name more often than this.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Keeps the peer port bound to a current address of the host name in `--listen`. The port number
@@ -31,8 +31,9 @@ impl PeerPortRebinder {
     /// Returns `None` if `listen` is a fixed IP address, loopback or a wildcard, so that the
     /// listener never has to move.
     pub(crate) fn new(listen: &str, bound: SocketAddr, file: PathBuf) -> Option<Self> {
-        // A fixed address never needs rebinding. A link-local address with an interface name is not
-        // fixed, because the interface gets a new index if it is recreated.
+        // An IP address, loopback or a wildcard never needs rebinding. A link-local address with an
+        // interface name, such as `[fe80::1%eth0]`, may: its interface gets a new index if it is
+        // recreated. It fails to parse here, so it does not count as fixed.
         let is_fixed = listen.parse::<SocketAddr>().is_ok()
             || address::is_loopback(listen)
             || bound.ip().to_canonical().is_unspecified();
@@ -105,19 +106,22 @@ impl PeerPortRebinder {
     }
 }
 
-/// Whether another node may be trying to connect to this one. Only then is the host name of
-/// `--listen` resolved again, so that an idle, healthy node makes no DNS look-ups.
+/// Whether another node may be trying to connect to this one: a member is disconnected, this node
+/// has not joined yet, or its view of the cluster has changed. The caller skips its DNS look-up
+/// otherwise, so that an idle, healthy node makes none.
 fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
-    // The view also changes when an invitation is created, after which a new node will dial.
+    // Any change of the cluster view counts. It may be a new invitation, and the invited node is
+    // then about to dial this one.
     view.has_changed()
         || view.hello.cluster.is_none()
         || view.members.values().any(|member| member.linked_at.is_none())
 }
 
-/// Whether the listener may move from `bound` to `new`. A DNS answer must not open the port on all
-/// interfaces. Nor may the port move to loopback, to which a machine's own name can resolve while
-/// its network is down (nss-myhostname(8)).
+/// Whether the peer listener may move from `bound` to `new`, an address from DNS. It never moves to
+/// a wildcard, which would open the port on all interfaces. It doesn't move from a real address to
+/// loopback either: a machine's own name can resolve to loopback while its network is down
+/// (nss-myhostname(8)).
 fn may_replace(bound: SocketAddr, new: SocketAddr) -> bool {
     let is_loopback = |socket: SocketAddr| socket.ip().to_canonical().is_loopback();
     address::unusable_kind(new.ip()).is_none() && (is_loopback(bound) || !is_loopback(new))

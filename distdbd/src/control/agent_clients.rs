@@ -39,13 +39,14 @@ pub(crate) struct ConnectedAgent {
 }
 
 impl ConnectedAgent {
-    /// The number that stands for this agent in the [`ClientMemoryBudget`], in place of a uid.
+    /// Returns the id under which [`ClientMemoryBudget`] limits this agent, as if it were one local
+    /// user. The top bit is set, so the id can't collide with a real uid.
     pub(super) fn account(&self) -> u64 {
         u64::from_be_bytes(*self.key.0.first_chunk().expect("it has more")) | 1 << 63
     }
 
-    /// The user as whom a client of this agent acts, which is the agent's role. `uid` is only the
-    /// agent's claim, so it is recorded, but grants nothing.
+    /// Returns the identity for a client of this agent. Its permissions are those of the agent's
+    /// role. The member can't verify `uid`, so it is only recorded, and grants nothing.
     pub(super) fn user(&self, uid: u32) -> Arc<User> {
         let role = format!("{ROLE}{}", self.role);
         let actor = Actor::new(uid, &role, &self.name);
@@ -57,8 +58,9 @@ impl ConnectedAgent {
     pub(super) fn adapt(&self, answer: &mut Answer) {
         match answer {
             Answer::Reply(_, Ok(Reply::Hello(hello))) => {
-                // Omit the credentials: with a uid of 0, a client would believe that no key is
-                // hidden from it.
+                // Report the agent's name, and omit the client's Unix credentials. A client that
+                // saw uid 0 there would assume that it may read all keys, but it has only the
+                // permissions of the agent's role.
                 hello.node = self.name.clone();
                 hello.peer = None;
                 hello.features.push(AGENT.to_owned());
@@ -68,8 +70,8 @@ impl ConnectedAgent {
                 let is = format!("{}, which reports the rest", self.link_to(&header.node));
                 explain.facts.insert(0, Fact { what: AGENT.to_owned(), is, ok: true });
             }
-            // Hide that this node was removed: the client would give up, although its agent will
-            // find another member.
+            // Report this member's removal from the cluster as a mere shutdown. On `Removed`, the
+            // client would give up, although its agent will connect to another member.
             Answer::Reply(_, Err(Failure { code: code @ ErrorCode::Removed, .. }))
             | Answer::Watch(WatchLine::End {
                 error: Some(Failure { code: code @ ErrorCode::Removed, .. }),
@@ -112,7 +114,8 @@ pub(crate) struct AgentClientAcceptor {
 }
 
 impl AgentClientAcceptor {
-    /// Counts a link or a stream as one connection of the agent; `None` if a limit is reached.
+    /// Takes one permit from the agent's connection limit, for its link or for one of its client
+    /// streams. Returns `None` if a limit is reached.
     pub(crate) fn permit(&self, agent: &ConnectedAgent) -> Option<ConnectionPermit> {
         self.budget.agent_connection(agent.account(), &agent.role)
     }

@@ -30,9 +30,9 @@ use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::transport::{ClientReadHalf, ClientWriteHalf};
 use crate::control::user_lookup::UnixPeerCredentials;
 
-/// How long a request may wait for memory, or under the limit of open requests, before it is
-/// refused as overloaded. A list request without its own timeout also waits this long under the
-/// limit of concurrent lists.
+/// How long a request may wait for free memory, or for a slot among the open requests. After that,
+/// it is refused as overloaded. This is also the default wait for a slot among the concurrent list
+/// requests.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client has to read its answers after the daemon has stopped reading its requests.
@@ -115,8 +115,8 @@ enum ReadLoopAction {
 
 impl RequestReader {
     async fn run(mut self) {
-        // `finish`, `close` and `refuse_slow_request` may wait for the client. The request buffer
-        // takes no memory meanwhile, because it is local to `read_lines`.
+        // The steps after `read_lines` may wait long for the client. The request buffer is local to
+        // `read_lines`, so its memory is already freed by then.
         match self.read_lines().await {
             ReadLoopAction::Read | ReadLoopAction::Leave => {}
             ReadLoopAction::Finish => self.finish().await,
@@ -164,9 +164,9 @@ impl RequestReader {
         let RequestBuffer { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
-            // A request without an id must be answered before the next one is handled. Wait for
-            // that only now that more input has arrived: usually the answer was written already,
-            // which saves this task a wake-up.
+            // A request without an id must be answered before the next request is handled. Wait for
+            // that here, when more input has arrived, and not right after the request. By now the
+            // answer has usually been written, which saves this task a wake-up.
             let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
             if unless_permit_is_needed(permit.as_ref(), pin!(answered)).await.is_none() {
                 return ReadLoopAction::RefuseSlowRequest;
@@ -197,9 +197,11 @@ impl RequestReader {
         ReadLoopAction::Read
     }
 
-    /// Refuses a large request that arrives too slowly while other clients wait, and closes the
-    /// connection. An earlier request without an id is answered first, or the client would take the
-    /// refusal for its answer.
+    /// Sends an error for a large request that arrives too slowly while other clients wait, and
+    /// closes the connection.
+    ///
+    /// The error has no request id. So it is sent only after any earlier request without an id is
+    /// answered. Otherwise the client would mistake it for that answer.
     async fn refuse_slow_request(&self) {
         let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
         if tokio::time::timeout(ADMISSION_TIME_MAX, answered).await.is_ok() {
@@ -229,8 +231,8 @@ impl RequestReader {
         call.user = Some(Arc::clone(&self.user));
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && call.request.is_watch() {
-            // Refuse a watch that would reach the connection's limit of open requests. Watches may
-            // last forever, so the client must remain able to send a request that cancels one.
+            // Don't let a watch take the connection's last slot for open requests. Watches may last
+            // forever, and the client needs a free slot for the request that cancels one.
             let failure = overloaded("this connection has too many open watches and requests");
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
@@ -279,9 +281,9 @@ impl RequestReader {
         Some(RequestPermits { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
     }
 
-    /// Waits until a request fits under the limits for memory, for open requests and, if it lists
-    /// keys, for concurrent lists. Returns its permits, or `None` if a wait times out or can't
-    /// succeed.
+    /// Reserves what a request needs: a slot among the open requests, memory, and for a list
+    /// request, a slot among the concurrent lists. Waits for each if necessary. Returns `None` if
+    /// one of them can't be had in time.
     async fn await_space(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         if call.request.tells() {
             let is_local = call.request.is_local();
@@ -329,8 +331,8 @@ impl RequestReader {
         ReadLoopAction::Read
     }
 
-    /// Waits until `condition` holds, and checks it after each write to the client. If the client
-    /// hangs up meanwhile, this cancels the reader.
+    /// Waits until `condition` holds, and rechecks it after each write to the client. If the client
+    /// hangs up meanwhile, the task that reads its requests is cancelled.
     async fn until(&self, mut condition: impl FnMut(&ClientFlowControl) -> bool) {
         while !condition(&self.flow) {
             tokio::select! {
@@ -349,8 +351,8 @@ impl RequestReader {
         self.reply_sender.refuse(id, Header::of(self.node.clone()), failure);
     }
 
-    /// Waits for the answers to all requests of a client that has finished sending. A watch
-    /// continues as long as the client reads.
+    /// Waits until all open requests are answered, after the client has closed its sending side. A
+    /// watch counts as open, so it keeps running for as long as the client reads.
     async fn finish(&self) {
         self.until(|flow| flow.outstanding.load(Ordering::Relaxed) == 0).await;
     }

@@ -11,14 +11,16 @@ use common::ops::watching::{WatchEvent, WatchLine};
 /// large answers don't delay small ones.
 pub(super) const SHORT_BYTES_MAX: usize = 4 * 1024;
 
-/// The estimated size of a line or an item, without its keys and values.
+/// The estimated encoding overhead of one watch message or one item in a reply: its size without
+/// keys and values.
 const LINE_BYTES: usize = 64;
 
 /// The estimated size of one peer's or one prefix's row in the answer to `status`.
 const ROW_BYTES: usize = 256;
 
-/// Estimates the size of the values and rows in a reply. Kinds of replies that are not measured
-/// count as just above [`SHORT_BYTES_MAX`].
+/// Estimates the encoded size of a reply, in bytes. Only replies with keys and values, and
+/// `status`, are measured. Any other successful reply counts as just above [`SHORT_BYTES_MAX`], so
+/// it gets no priority when replies are written.
 pub(super) fn bytes_of_reply(outcome: &Result<Reply, Failure>) -> usize {
     let Ok(reply) = outcome else { return 0 };
     if let Reply::Status(status) = reply {

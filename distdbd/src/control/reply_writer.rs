@@ -15,20 +15,21 @@ use tokio::sync::mpsc;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::transport::ClientWriteHalf;
 
-/// Lines are collected up to about this size for one write to the socket.
+/// Replies to a client are batched up to about this size for one write to its socket.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// About how many bytes of replies may be queued for slow clients each time that the event loop
-/// sends out its replies.
+/// Limits the work for slow clients. Each time that the event loop sends replies, it queues about
+/// this many bytes that the sockets don't accept at once. Further replies wait for the next time.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// A line for a client that is not encoded yet. The type is kept small, because one commit may
-/// produce tens of thousands.
+/// A reply or watch message for a client, before it is encoded. The enum is kept small, because one
+/// commit may produce tens of thousands of these.
 #[derive(Debug)]
 pub(crate) enum OutgoingReplyLine {
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
-    /// A watch's events, with the fields of [`WatchLine::Events`]. `bytes` is the line's estimated
-    /// size, which counts towards [`ClientFlowControl::watch_bytes`] until the line is written.
+    /// Events for a watch, with the same fields as [`WatchLine::Events`]. `bytes` is the message's
+    /// estimated size. Flow control counts it in [`ClientFlowControl::watch_bytes`] until the
+    /// message is written.
     Events {
         id: Option<Id>,
         events: Events,
@@ -37,8 +38,8 @@ pub(crate) enum OutgoingReplyLine {
         mode: Option<Mode>,
         bytes: usize,
     },
-    /// A line that reports a watch's progress or its end. The number is the size that counts
-    /// towards [`ClientFlowControl::watch_bytes`] until the line is written.
+    /// A message that reports a watch's progress or its end, and its estimated size. Flow control
+    /// counts that size in [`ClientFlowControl::watch_bytes`] until the message is written.
     Watch(Box<WatchLine>, usize),
 }
 
@@ -68,12 +69,13 @@ impl OutgoingReplyLine {
     }
 }
 
-/// Lines that wait until the client has read the earlier ones.
+/// A batch of replies or watch messages in a client's queue. It waits there until the client has
+/// read the earlier ones.
 #[derive(Debug)]
 enum QueuedReplyLines {
     Lines(EncodedReplyLines),
-    /// Watch lines, with their estimated size. They are encoded only when written, because until
-    /// then they can share their events with other watches.
+    /// Watch messages that are not encoded yet, and their estimated size. Encoding is put off until
+    /// they are written, because unencoded events share their memory with other watches.
     Watch(VecDeque<OutgoingReplyLine>, usize),
 }
 
@@ -86,8 +88,8 @@ pub(crate) struct EncodedReplyLines {
     pub(super) requests_without_id: usize,
     pub(super) watch_lines: usize,
     pub(super) watch_bytes: usize,
-    /// The bytes that these lines have added to the client's unread memory
-    /// ([`ClientFlowControl::unread`]). They are subtracted once the lines are written.
+    /// How many bytes this batch has added to [`ClientFlowControl::unread`], the memory of the
+    /// client's queued replies. They are subtracted again once the batch is written.
     unread: usize,
     /// How much of `bytes` was written to the socket.
     sent: usize,
@@ -150,9 +152,11 @@ impl EncodedReplyLines {
         self.encode(|bytes| line.append_to(bytes));
     }
 
-    /// Appends `queued` to this write buffer, and returns any watch lines that are left when it is
-    /// full. Watch lines are encoded only here, and ids and escapes can make them many times their
-    /// estimated size.
+    /// Appends the batch `queued` to this write buffer. Returns the watch messages that did not
+    /// fit, if any.
+    ///
+    /// A batch of watch messages may not fit because it is encoded only here. Request ids and JSON
+    /// escapes can make it many times its estimated size.
     fn append_queued(&mut self, queued: QueuedReplyLines) -> Option<QueuedReplyLines> {
         let unread = self.unread + queued.bytes();
         let mut rest = None;
@@ -189,7 +193,7 @@ impl EncodedReplyLines {
 }
 
 impl QueuedReplyLines {
-    /// The approximate memory that these lines take; never 0.
+    /// The approximate memory that this queued batch of replies takes; never 0.
     fn bytes(&self) -> usize {
         match self {
             Self::Lines(lines) => lines.bytes.capacity(),
@@ -233,8 +237,8 @@ impl ReplySender {
         self.push(OutgoingReplyLine::reply(id, header, Err(failure)));
     }
 
-    /// Moves the first of `lines` to the queue of lines that wait for the client to read.
-    /// Consecutive watch lines are moved as one batch of about [`WRITE_BYTES`] at most.
+    /// Moves the first message from `lines` to the client's reply queue. If it is a watch message,
+    /// the watch messages right after it go along, in one batch of up to about [`WRITE_BYTES`].
     fn push_first(&self, lines: &mut VecDeque<OutgoingReplyLine>) {
         let mut count = 0;
         let mut bytes = 0;
@@ -256,12 +260,14 @@ impl ReplySender {
             self.flow.note_read();
         }
         self.flow.unread.add(queued.bytes());
-        // Sending fails only if the writer has ended. The reader then reports that to the driver.
+        // Ignore a send error: it means that the connection's writer task has ended. The reader
+        // task then reports the closed connection to the event loop.
         let _ = self.queue.send(queued);
     }
 
-    /// Writes as many of `lines` as the socket accepts, and queues about [`QUEUE_BYTES`] more. The
-    /// rest stays in `lines`, where it takes little memory because it is not encoded yet.
+    /// Sends the messages in `lines` to the client, in three stages. It writes as many as the
+    /// socket accepts at once. It queues about [`QUEUE_BYTES`] more for the writer task. It leaves
+    /// the rest in `lines`, where they are not encoded yet and take little memory.
     pub(super) fn send(
         &self,
         lines: &mut VecDeque<OutgoingReplyLine>,
@@ -275,7 +281,8 @@ impl ReplySender {
             {
                 buffer.append(line);
             }
-            // If the socket is broken or not ready, the queue's writer will notice.
+            // Treat a write error as zero bytes written. The bytes are then queued, and the writer
+            // task retries, or detects that the socket is broken.
             buffer.sent = self.stream.try_write(&buffer.bytes).unwrap_or(0);
             if buffer.unsent().is_empty() {
                 self.flow.count(buffer);

@@ -6,7 +6,8 @@ use common::sizes::LINE_BYTES_MAX;
 use crate::control::limits::memory_budget::LargeRequestPermit;
 use crate::control::limits::user_share::PerUserLimits;
 
-/// The initial size of the buffer, which every connection has, even an idle one.
+/// The initial size of a connection's request buffer. Even an idle connection takes this much
+/// memory.
 const FIRST_BYTES: usize = 1024;
 
 /// A request line above this size is buffered only with a [`LargeRequestPermit`], which limits how
@@ -20,8 +21,8 @@ pub(super) struct RequestBuffer {
     /// How much of `bytes` was already searched for the end of a line or frame.
     pub(super) searched: usize,
     pub(super) permit: Option<LargeRequestPermit>,
-    /// Whether `bytes` starts with a large binary frame for which `permit` was taken, and for which
-    /// enough capacity was reserved.
+    /// Whether `bytes` starts with a large binary frame that is still arriving, and has capacity
+    /// for all of it. While this is true, `permit` is kept, even if few bytes have arrived so far.
     is_sized: bool,
 }
 
@@ -33,8 +34,9 @@ impl RequestBuffer {
         self.is_sized &= handled == 0;
     }
 
-    /// Grows the buffer for the next read. A long line first waits for a [`LargeRequestPermit`],
-    /// which a later call frees once the line was handled.
+    /// Grows the request buffer for the next read. For a large request, it first waits for a
+    /// [`LargeRequestPermit`]. A later call releases that permit, once the request has been
+    /// handled.
     pub(super) async fn make_space(&mut self, share: &PerUserLimits, is_relayed: bool) {
         let Self { bytes, permit, is_sized, .. } = self;
         let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
@@ -47,8 +49,9 @@ impl RequestBuffer {
             if permit.is_none() {
                 *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
             }
-            // Reserve space for the whole frame, plus only a little of the next request. The permit
-            // for large requests can be released only if few bytes remain after the frame.
+            // Reserve space for the whole frame, but only a little more, so that little of the next
+            // request is read with it. If much remained in the buffer after this frame, the permit
+            // for large requests could not be released.
             *is_sized = true;
             return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
         }

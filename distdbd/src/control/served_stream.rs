@@ -19,12 +19,13 @@ pub(crate) struct ServedStream {
     has_work: Notify,
 }
 
-/// The data that waits to be sent to the agent. The stream's window limits its size.
+/// The reply bytes for one relayed client that wait to be sent to its agent. The stream's flow
+/// control window limits their size.
 #[derive(Debug, Default)]
 struct StreamOutbox {
     bytes: BytesMut,
-    /// How many bytes were read since the last `Credit` message, which allows the agent to send
-    /// that many more.
+    /// How many bytes this member has read from the stream without telling the agent yet. The next
+    /// `Credit` message reports them, which lets the agent send that many more.
     unsent_credit: usize,
 }
 

@@ -21,8 +21,8 @@ use crate::directories::{SocketDir, file_id};
 /// The longest path that fits into the address of a Unix socket.
 const PATH_BYTES_MAX: usize = 107;
 
-/// The least time between two checks that the socket file exists. It is just under a second,
-/// because an idle event loop wakes about once a second.
+/// The minimum time between two checks that the control socket's file still exists. An idle event
+/// loop wakes about once a second. This is a little shorter, so that each wake-up runs a check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
 pub(crate) const NAME: &str = "control.sock";
@@ -58,12 +58,14 @@ impl ControlListener {
     }
 }
 
-/// How often to check whether a client that has finished sending still reads.
+/// After a client has closed its sending side, how often to check whether it has disconnected
+/// completely.
 pub(super) const HANGUP_POLL: Duration = Duration::from_secs(1);
 
 /// Waits until the other end has closed both directions of `stream`.
 pub(crate) async fn hangup(stream: &tokio::net::UnixStream) {
-    // Unlike `READABLE`, this waits for the end of the input even if lines are still unread.
+    // Wait until the peer closes its sending side, which makes `PRIORITY` ready. `READABLE` would
+    // not do: it is also ready whenever there is unread input.
     let _ = stream.ready(Interest::PRIORITY).await;
     while !stream.ready(Interest::WRITABLE).await.is_ok_and(Ready::is_write_closed) {
         tokio::time::sleep(HANGUP_POLL).await;
@@ -113,8 +115,9 @@ pub(crate) fn check_path(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that `path` and its temporary name are free, or are sockets. Connecting to a regular file
-/// fails just as for a stale socket, so without this check the file would be replaced.
+/// Fails if something other than a socket exists at `path`, or at the temporary name under which
+/// the socket is created. Without this check, a regular file there would be taken for a stale
+/// socket and replaced, because connecting to either gives the same error.
 pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
     for candidate in [path, &path.with_extension("new")] {
         let found = fs::symlink_metadata(candidate);
@@ -140,16 +143,18 @@ impl ControlSocket {
         Ok((socket, ControlListener { current, successors }))
     }
 
-    /// Runs `replay`, which replays the log at startup. No request is read meanwhile, so a
-    /// `.starting` file tells clients to hold back their writes.
+    /// Runs `replay`, the log replay at startup, while a `.starting` file exists next to the
+    /// control socket. That file tells clients to hold back their writes, because no requests are
+    /// read yet.
     ///
-    /// That file is a hard link to the socket, so clients can tell if it is left over from a
-    /// crashed daemon.
+    /// The file is a hard link to the socket. So a client recognises a leftover from a crashed
+    /// daemon by its different inode.
     pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
         let path = self.directory.path.join(NAME);
         let mark = path.with_extension("starting");
-        // Create the `.starting` file, and ignore errors. Without the file, clients merely send
-        // their writes early: those wait in the socket, and may end with an unknown outcome.
+        // Create the `.starting` file, which tells clients to hold back their writes. Errors are
+        // ignored. Without the file, clients' writes wait in the socket during the replay, and may
+        // end with an unknown outcome.
         let _ = fs::remove_file(&mark);
         let _ = fs::hard_link(&path, &mark);
         let replayed = replay();

@@ -45,8 +45,9 @@ impl ClientReadHalf {
         }
     }
 
-    /// Waits until the client has closed both directions. It returns no sooner than [`HANGUP_POLL`]
-    /// after the end of the input, so that the client's last requests are still handled.
+    /// Waits until the client has disconnected completely. It returns at least [`HANGUP_POLL`]
+    /// after the client has stopped sending, which leaves time to handle the client's last
+    /// requests.
     pub(super) async fn hangup(&self) {
         match self {
             Self::Socket(socket) => {

@@ -18,7 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::socket::hangup;
 
-/// The most bytes in flight in each direction of a stream: about what a Unix socket buffers.
+/// The flow control window of one client's stream between an agent and a member, in each direction.
+/// It is about what a Unix socket buffers.
 const WINDOW_BYTES: usize = 128 * 1024;
 
 /// A receiver sends a `Credit` message once it has consumed this many bytes.
@@ -27,7 +28,8 @@ pub(crate) const CREDIT_BYTES_MIN: usize = WINDOW_BYTES / 4;
 /// The most bytes in one `Data` message: the size of a TLS record.
 pub(crate) const CHUNK_BYTES: usize = 16 * 1024;
 
-/// The size of the read buffer while the client sends little.
+/// The size of the agent's buffer for reading from a client that sends little. A larger buffer is
+/// used only after a read has filled this one.
 const IDLE_BYTES: usize = 1024;
 
 /// After a client has disconnected, how long the agent waits for flow control to let it forward the
@@ -50,7 +52,8 @@ pub(crate) enum TunnelStreamMessage {
 pub(crate) struct TunnelStream {
     pub(crate) id: u64,
     link: mpsc::Sender<(u64, TunnelStreamMessage)>,
-    /// The received bytes that were not read yet, and whether the input has ended.
+    /// The bytes that have arrived on this stream and were not read yet. The flag is true once the
+    /// stream accepts no more input.
     inbox: Mutex<(BytesMut, bool)>,
     pub(super) arrived: Notify,
     pub(super) window: Semaphore,
@@ -109,9 +112,9 @@ impl TunnelStream {
         self.closed.cancel();
     }
 
-    /// Runs on the agent: copies between the client's `socket` and this stream until either side
-    /// closes. `first` holds bytes that were already read from the socket. The client may read its
-    /// last answers as slowly as it likes.
+    /// Runs on the agent, and copies bytes both ways between a client's `socket` and this stream,
+    /// until either side closes. `first` holds bytes that were already read from the socket. There
+    /// is no time limit for the client to read its last replies.
     pub(crate) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
         let descriptor = socket.as_raw_fd();
         let (reader, writer) = socket.split();

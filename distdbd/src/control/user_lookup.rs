@@ -47,7 +47,8 @@ impl UnixPeerCredentials {
     }
 }
 
-/// Caches the last name look-up for one uid. Its lock allows that uid one look-up at a time.
+/// Caches the user name and group names of one uid. The lock is held during a look-up, so each uid
+/// can run only one look-up at a time.
 #[derive(Debug, Default)]
 pub(crate) struct UserNameCache(Mutex<Option<CachedUnixUser>>);
 
@@ -78,8 +79,9 @@ impl UserNameCache {
         Arc::clone(&known.insert(spawn_blocking(find).await.expect("a look-up ends")).user)
     }
 
-    /// Looks up the user or `@group` that an access check asks about, with the groups that a login
-    /// would get. `None` if the look-up fails.
+    /// Looks up `who`, the user or `@group` whose permissions an `AccessCheck` request asks about.
+    /// A user is returned with all the groups that it would have after logging in. Returns `None`
+    /// if the look-up fails.
     pub(super) async fn look_up_subject(&self, who: String, node: NodeName) -> Option<Arc<User>> {
         let _one_at_a_time = self.0.lock().await;
         spawn_blocking(move || look_up_subject(&who, &node)).await.ok()?.ok().map(Arc::new)
@@ -109,8 +111,8 @@ fn group_names(gid: u32) -> impl Iterator<Item = String> {
         .map(|name| format!("@{name}"))
 }
 
-/// Warns once that an id has no name, if this is a static build and the machine uses a directory
-/// service that it can't query (see `static_nss.c`).
+/// Warns once if the look-up of a uid or gid has probably failed because this is a static build. A
+/// static build can't query directory services such as LDAP (see `static_nss.c`).
 fn warn_if_static(kind: &str, id: u32) {
     static CHECKED: Once = Once::new();
     if !cfg!(target_feature = "crt-static") {
@@ -132,7 +134,7 @@ fn warn_if_static(kind: &str, id: u32) {
 }
 
 /// Whether a user or group name is safe to match against access rules. A name that looks like a
-/// number, a group or a role would get the permissions of that other identity.
+/// uid, a `@group` or an agent role is not: a user named `1000` would match the rules for uid 1000.
 fn is_name(name: &str) -> bool {
     is_who(name)
         && !name.starts_with('@')

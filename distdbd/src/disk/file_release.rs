@@ -18,20 +18,20 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::fstatvfs;
 
-/// The bytes that are freed between two pauses. That gives up to 800 MB a second, which is more
-/// than the log writes.
+/// A deleted file's space is freed by truncating it in steps of this size, with `PAUSE` between
+/// them. That frees up to 800 MB a second, which is faster than the log grows.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The maximum number of deleted files that are queued, still open, for the thread that frees their
 /// disk space gradually.
 const WAITING_MAX: u64 = 128;
-/// Deleted files stay open until their disk space is freed. Their queue may use at most `1 /
-/// DESCRIPTOR_PARTS` of the process's file descriptors.
+/// Limits the queue of deleted files that are kept open until their space is freed. It may use at
+/// most the process's limit of file descriptors divided by this number.
 const DESCRIPTOR_PARTS: u64 = 64;
 
-/// The space of deleted files is freed in small steps only if the disk already has this many times
-/// their total size free. Otherwise it is freed at once.
+/// Deleted files are truncated gradually only while the free disk space is more than this multiple
+/// of their total size. With less free space, they are freed at once.
 const FREE_FACTOR: u64 = 4;
 
 /// Passes removed files to the thread that frees them. Dropping it ends the thread.
@@ -60,10 +60,11 @@ impl FileReleaser {
         Self { files, waiting_bytes }
     }
 
-    /// Removes a file's name at once, and its content later.
+    /// Unlinks the file at once, but keeps it open so that a background thread can free its disk
+    /// space.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let held = match File::options().write(true).open(path).or_else(|_| File::open(path)) {
-            // There is nothing to remove: `path` was a temporary file, and has been renamed
+            // The file is already gone, for example a temporary file that has been renamed
             // meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
@@ -73,8 +74,8 @@ impl FileReleaser {
         self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         if let Err(refused) = self.files.try_send((held, bytes)) {
             self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            // The queue is full. Close the file on another thread: even freeing its page cache can
-            // take longer than the log should wait.
+            // The queue for gradual freeing is full, so just close the file. Do that on another
+            // thread: even dropping the file's page cache could stall the log for too long.
             spawn(move || drop(refused));
         }
         Ok(())
@@ -93,9 +94,9 @@ fn truncate_gradually(directory: &Path, file: &File, waiting_bytes: &AtomicU64) 
         free / FREE_FACTOR > waiting_bytes.load(Ordering::Relaxed)
     };
     let found = file.metadata()?;
-    // Don't truncate in steps if the file is small, or the disk is short of space. Never truncate a
-    // file that is still in use: one with another hard link, or one that a snapshot transfer has
-    // locked.
+    // Skip the gradual truncation if the file is small, or if the disk needs the space now. Also
+    // skip it if the content is still needed: the file has another hard link, or a snapshot
+    // transfer has locked it.
     if found.len() < STEP_BYTES
         || !has_ample_space()
         || found.nlink() > 0

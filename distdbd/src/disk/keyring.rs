@@ -21,17 +21,18 @@ pub(crate) struct Keyring {
     directory: PathBuf,
     pub(crate) used: NodeTlsIdentity,
     next: Option<NodeTlsIdentity>,
-    /// The content of `key.next`, if this process has generated that key for a rotation.
+    /// The bytes to write to the file `key.next`, if this process has generated a new private key
+    /// for a key rotation.
     generated: Option<Vec<u8>>,
 }
 
 impl Keyring {
-    /// Reads the private keys that match `known`, the public keys that the cluster has for this
-    /// member.
+    /// Loads this node's private keys. `known` holds the public keys that the cluster has on record
+    /// for this member, which the private keys must match.
     ///
-    /// If `known` is `None`, the node is not a member. It uses the key of an earlier attempt to
-    /// join, or generates one. It never reuses a former member's key, because it may have forgotten
-    /// how that member voted.
+    /// `known` is `None` if the node is not a member. It then uses the key of an earlier attempt to
+    /// join, or generates one. It never reuses a key that it had as a member: the node may have
+    /// lost its data, and forgotten how it voted under that key.
     pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, DaemonError> {
         let mut next = read(directory, NEXT)?;
         let directory = directory.to_owned();
@@ -62,8 +63,11 @@ impl Keyring {
         NodeId(u64::from_be_bytes(*self.used.public.0.first_chunk().expect("it has more")))
     }
 
-    /// Generates the next key. An existing one is kept, because the members may already know it.
-    /// Returns a closure that stores the key, and blocks on the disk.
+    /// Prepares the new private key for a key rotation. A pending key is reused, because the
+    /// members may already know it.
+    ///
+    /// Returns a closure that writes the key to the disk, and returns its public key. That closure
+    /// blocks.
     pub(crate) fn make_next(
         &mut self,
     ) -> io::Result<impl FnOnce() -> io::Result<PublicKey> + Send + use<>> {
@@ -80,11 +84,11 @@ impl Keyring {
         })
     }
 
-    /// Completes a join or a key rotation by switching to the pending private key. Returns `None`
-    /// if there is no pending key with the public key `key`. The node must have durably recorded
-    /// `key` as its member key.
+    /// Switches to the pending private key, which completes a join or a key rotation. `key` is its
+    /// public key. The node must already have recorded `key` durably as its own.
     ///
-    /// The returned closure renames the file `key.next` to `key`, and blocks on the disk.
+    /// Returns a blocking closure that renames the file `key.next` to `key`. Returns `None` if no
+    /// pending key matches.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,
@@ -99,8 +103,8 @@ impl Keyring {
         })
     }
 
-    /// Whether the private key in use is in its final file, `key`, or its rename from `key.next` is
-    /// already queued.
+    /// Whether the private key in use is final: it is in the file `key`, or about to be renamed to
+    /// it. False while the node uses a key that is still pending in `key.next`, as during a join.
     pub(crate) fn is_settled(&self) -> bool {
         self.next.as_ref().is_none_or(|next| next.public != self.used.public)
     }

@@ -17,8 +17,8 @@ pub(super) type QueuedDiskOperation = Box<dyn FnOnce(&mut DataDir) -> io::Result
 /// A batch of changes that the log writer makes in order.
 pub(super) struct LogWriterJob {
     pub(super) changes: Vec<QueuedDiskOperation>,
-    /// Identifies the group commit whose log records `changes` write, if any. The log writer sends
-    /// it back to the event loop once those records are durable.
+    /// The group commit that this job writes, or `None` if the job is not one. The log writer
+    /// reports this id to the event loop once the job's log records are durable.
     pub(super) group: Option<Group>,
     /// How long to sleep before the job, to simulate a slow disk. Zero unless that fault is
     /// injected.
@@ -32,8 +32,8 @@ pub(crate) enum DiskSyncOutcome {
     /// time.
     Group(Group, Duration),
     /// A disk operation has failed because the named file, or the data directory, was deleted or
-    /// truncated. From now on, the log writer writes nothing, but still reports each group commit
-    /// as done.
+    /// truncated. The node then refuses writes and disconnects from its peers. The log writer
+    /// writes nothing more, but still reports each group commit as done.
     Lost(&'static str),
     /// The disk has failed.
     Failed(io::Error),

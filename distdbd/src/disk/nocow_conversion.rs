@@ -17,9 +17,11 @@ const OPEN_SEGMENTS: usize = 2;
 
 const READ_BYTES: usize = 256 * 1024;
 
-/// Turns off copy-on-write for the `node` file and the newest log segments on btrfs, by replacing
-/// them with copies that have the attribute NOCOW. With `is_moved` (`--moved`), they are always
-/// copied, because they may share blocks with the original directory.
+/// Turns off btrfs's copy-on-write for the files that are overwritten in place: the `node` file and
+/// the newest log segments. Each is replaced by a copy with the attribute NOCOW.
+///
+/// With `is_moved` (`--moved`), the files are always copied, because they may still share blocks
+/// with the directory that they came from.
 ///
 /// The directory must be locked, and none of its files open. A lack of space is only logged.
 pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Result<()> {

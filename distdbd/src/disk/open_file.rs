@@ -19,8 +19,8 @@ pub(super) struct InPlaceWriteFile {
 }
 
 impl InPlaceWriteFile {
-    /// Opens an existing file. A log segment uses direct I/O only if `sync` says that each write
-    /// will be synced.
+    /// Opens an existing file for writing in place. `sync` says that each write will be synced.
+    /// Only then is direct I/O used, and only for a log segment.
     pub(super) fn open(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(name);
         let file = OpenOptions::new().write(true).open(&path)?;
@@ -34,8 +34,9 @@ impl InPlaceWriteFile {
         self.file.write_all_at(bytes, offset)
     }
 
-    /// Writes with direct I/O where possible, which is faster. A segment must have only zeros after
-    /// `offset`, as it does once recovery has ended.
+    /// Writes `bytes` at `offset`, with direct I/O where possible, which is faster. Direct I/O pads
+    /// the write with zeros, so a log segment must hold only zeros after `offset`. That is the case
+    /// once crash recovery has ended.
     pub(super) fn write_after_recovery(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if let Some(direct) = &mut self.direct
             && direct.append(offset, bytes)?

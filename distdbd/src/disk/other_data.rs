@@ -34,8 +34,9 @@ pub(crate) fn describe(directory: &Path, own: &NodeName) -> Option<String> {
     ))
 }
 
-/// Returns the name of the stopped node whose data is in `directory`. The directory's name must end
-/// with the node's, so one that was moved aside, such as `NAME.old`, does not count.
+/// Returns the name of the node whose data is in `directory`, if that node is not running. Returns
+/// `None` if the directory's name does not end with the node's name. That skips a directory that
+/// was moved aside, such as `NAME.old`.
 fn stopped_node(directory: &Path) -> Option<NodeName> {
     let record = Some(directory.join(RECORD)).filter(|path| path.is_file())?;
     let name = name_in_record(&fs::read(record).ok()?)?;

@@ -6,8 +6,9 @@ use common::storage::Disk;
 
 use crate::disk::DataDir;
 
-/// A data directory that ignores all writes. Opening a log normally repairs what a crash has left;
-/// on this disk, the repair is left to the next start.
+/// A wrapper for the data directory that silently discards all writes. It lets the log be opened
+/// without changing it. Opening normally repairs the damage from a crash; here, that is left to the
+/// node's next start.
 #[derive(Debug)]
 pub(crate) struct ReadOnlyDisk(pub(crate) DataDir);
 

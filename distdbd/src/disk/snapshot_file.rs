@@ -37,9 +37,9 @@ pub(crate) fn write<C: Content>(
 /// be read to the end even if it is removed meanwhile.
 pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File, SnapshotError> {
     let mut file = File::open(directory.join(Kind::Raft.name(index)))?;
-    // Take a shared lock, so that `FileReleaser` does not truncate the snapshot while it is being
-    // sent. If the file system has no locks, `FileReleaser` truncates nothing, so that error is
-    // ignored.
+    // Take a shared lock, so that `FileReleaser` does not truncate the snapshot if it is deleted
+    // during the transfer. `WouldBlock` means that the truncation has already begun. Other errors
+    // are ignored: on a file system without locks, `FileReleaser` never truncates.
     if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
         return Err(io::Error::from(io::ErrorKind::NotFound).into());
     }

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// The bounds of the backoff after a snapshot did not fit on the disk. The failure is reported to
-/// the node only after this delay, which postpones its next attempt. The delay doubles with each
-/// failure, and [`SPACE_PAUSE_FACTOR`] may lengthen it.
+/// The bounds of the backoff after a snapshot did not fit on the disk. The backoff works by
+/// delaying the report of the failure, since the node retries only after that report. The delay
+/// doubles with each failure, and [`SPACE_PAUSE_FACTOR`] may lengthen it.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The delay after a failed snapshot is at least this multiple of the time that the attempt took,
@@ -28,8 +28,9 @@ const SPACE_PAUSE_FACTOR: u32 = 64;
 /// is written at a time.
 const OUTCOMES_MAX: usize = 4;
 
-/// The kind of a snapshot and, if it was written, the log position that it covers and its file's
-/// length. `None` means that the disk was full, or the unfinished file was lost.
+/// The result of writing a snapshot: its kind, and `Some((log position, file length))` on success.
+/// `None` is a failure that can be retried: the disk was full, or the unfinished file was deleted
+/// or truncated.
 pub(crate) type SnapshotWriteResult = io::Result<(Kind, Option<(u64, FileLength)>)>;
 
 /// The data directory, for tasks that read and write snapshots in the background.
@@ -108,8 +109,9 @@ async fn run(
             *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
-        // Wait out the backoff in another task, so that this one can keep writing. If a Raft
-        // snapshot did not fit on the disk, a causal one still may, and vice versa.
+        // Report the outcome after `pause`, from another task, so that this loop can write the next
+        // snapshot meanwhile. There are two kinds, Raft and causal, and one may fit on the disk
+        // even if the other did not.
         let outcomes = outcomes.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
@@ -143,7 +145,8 @@ fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> Snapsho
             tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
             Ok((C::KIND, None))
         }
-        // If files that the node needs are gone too, the driver detects that separately.
+        // The temporary file was deleted or truncated, which is not fatal. If other data files are
+        // gone too, the event loop detects that separately.
         Err(error) if disk::is_missing(&error) => {
             tracing::warn!(%error, "an unfinished snapshot was lost; the log is kept");
             Ok((C::KIND, None))

@@ -37,8 +37,9 @@ impl TempFile {
         let path = directory.join(format!("{name}{TEMPORARY}"));
         let mut options = OpenOptions::new();
         options.create(true).read(true).write(true).truncate(true).mode(0o600);
-        // With `O_APPEND`, a write can't restore the length of a truncated file and hide the loss.
-        // Segments can't use it, because they are preallocated.
+        // Use `O_APPEND`, so that a truncation by another process is noticed. Without it, the next
+        // write would go to the old offset, and restore the file's length. Log segments can't use
+        // it, because they are preallocated.
         let mut flags = OFlag::O_NOFOLLOW;
         flags.set(OFlag::O_APPEND, !name.starts_with(nocow::SEGMENT_PREFIX));
         let file = options.custom_flags(flags.bits()).open(&path)?;

@@ -19,23 +19,23 @@ use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{PREFIX_BYTES, WireFormat};
 
-/// The longest request message, as in etcd. It is the longest write plus a margin, so that a
-/// slightly longer write gets a clear error.
+/// The size limit of a gRPC request, as in etcd. It is a little above the size limit of a write. So
+/// a write that is slightly too large still reaches its handler, which returns a clearer error.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The longest request in JSON. It leaves room for base64 and white space.
 const JSON_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
-/// A request longer than this counts towards [`LONG_BYTES_MAX`], the memory budget of all long
-/// requests, from its arrival until it is answered.
+/// Requests up to this size are exempt from the gateway's memory budget. Larger ones share
+/// [`LONG_BYTES_MAX`], and each holds its part from its arrival until it is answered.
 const SHORT_BYTES_MAX: usize = 8 * 1024;
 const LONG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// How long a client may take to send the single request message of a call.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long the rest of a JSON request's body is read and discarded. An HTTP/1.1 client sees an
-/// error response only after it has sent everything.
+/// Before answering a JSON request, the gateway discards any unread rest of its body for at most
+/// this long. An HTTP/1.1 client sees an error response only after it has sent its whole body.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Reads and decodes the messages that a client sends in one call.
@@ -46,8 +46,8 @@ pub(crate) struct RequestReader {
     buffer: BytesMut,
     json_end_finder: JsonObjectEndFinder,
     held: Vec<GaugeIncrementGuard>,
-    /// Counts the last message's decompressed size towards the memory budget of long requests.
-    /// `None` if that message was short or not compressed.
+    /// Reserves memory for the decompressed copy of the last request, in the gateway's budget for
+    /// large requests. `None` if that request was small or not compressed.
     expanded: Option<GaugeIncrementGuard>,
 }
 

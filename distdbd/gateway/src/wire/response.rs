@@ -49,8 +49,8 @@ impl WireFormat {
         message.encode_raw(to);
     }
 
-    /// Encodes a long message in pieces, and lets other calls run between them. `length` is the
-    /// message's `long_length`.
+    /// Encodes a large message in pieces, and yields between them so that other calls can run.
+    /// `length` is the message's size in protobuf.
     pub(crate) async fn encode_long(
         self,
         message: impl ChunkedProtobufEncode,
@@ -70,8 +70,8 @@ impl WireFormat {
         self.response(ResponseBody { first: message.into_iter(), rest })
     }
 
-    /// Builds the response of a stream. Its body has `first`, if given, and then what arrives in
-    /// `rest`.
+    /// Builds the HTTP response of a streaming call. The body starts with the chunk `first`, if
+    /// given, and continues with the chunks from the channel `rest`.
     pub(crate) fn stream(
         self,
         first: Option<ResponseChunk>,
@@ -158,7 +158,8 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
     trailers
 }
 
-/// The body of an HTTP response: the chunks that are ready, followed by trailers or a stream.
+/// The body of an HTTP response. `first` holds the chunks that are already encoded. `rest` is what
+/// follows them: nothing, the gRPC trailers, or a stream of further chunks.
 #[derive(Debug)]
 pub(crate) struct ResponseBody {
     first: std::vec::IntoIter<ResponseChunk>,
@@ -219,8 +220,9 @@ impl hyper::body::Body for ResponseBody {
     }
 }
 
-/// The queue to which a stream's handler writes its responses. The queue is unbounded, so the
-/// handler must wait for capacity in [`ResponseSink::account`].
+/// The queue to which the handler of a streaming call writes its responses. The queue is unbounded.
+/// For backpressure, the handler must wait until its memory budget, [`ResponseSink::account`], has
+/// capacity.
 #[derive(Debug)]
 pub(crate) struct ResponseSink {
     format: WireFormat,
@@ -274,8 +276,8 @@ impl ResponseSink {
     pub(crate) fn flush(&mut self) {
         if !self.buffer.is_empty() {
             self.buffer.shrink_to_fit();
-            // Sending fails only if the client is gone, and the handler is then about to be
-            // dropped.
+            // Ignore a send error: it means that the client has disconnected, so this stream's
+            // handler is about to be dropped.
             let _ = self.pieces.send(Ok(self.account.charge(std::mem::take(&mut self.buffer))));
         }
     }

@@ -35,21 +35,25 @@ use crate::connect::address_monitor::ranking::{
     AddressRank, RankedAddress, are_neighbours, shared_bits,
 };
 
-/// How long a node keeps a doubtful address: long enough for the network to restart. An address is
-/// doubtful if the machine has lost it, or if the node has no link and no peer can test it.
+/// How long a node waits before replacing an advertised address that seems broken. That is long
+/// enough for the network to restart. It applies in two cases:
+///
+/// - the machine no longer has the address;
+/// - no member is connected, and no peer can test the address.
 const GRACE_TIME: Duration = Duration::from_secs(6);
 
 /// The maximum number of alternatives to the advertised address that one round of checks tests.
 /// This bounds the round's duration, since each test may run into a timeout.
 const CANDIDATES_MAX: usize = 8;
 
-/// While a peer can't reach the advertised address, the node tests alternative addresses in each of
-/// this many rounds of checks. After that, the fault probably lies with the peer, so the node tests
-/// them only once per this many rounds.
+/// Limits the search for another address to advertise, while a peer can't reach the current one.
+/// With the value 8, the node searches during the first 8 checks that fail, and then only in every
+/// 8th. By then, the fault probably lies with the peer.
 const SEARCH_ROUNDS: usize = 8;
 
-/// A node starts to advertise a preferred address only after all members have been able to reach it
-/// there for some time. These are the bounds of that time, which doubles with each such switch.
+/// Before a node switches from a working address to one that it prefers, all members must have been
+/// able to reach the preferred one for some time. That time starts at the minimum, and doubles with
+/// each such switch, up to the maximum.
 const RETURN_WAIT_MIN: Duration = Duration::from_secs(4);
 const RETURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
@@ -57,9 +61,9 @@ const RETURN_WAIT_MAX: Duration = Duration::from_mins(10);
 /// [`RETURN_WAIT_MIN`] once the advertised address has not changed for this long.
 const RETURN_WAIT_RESET_AFTER: Duration = Duration::from_hours(1);
 
-/// The minimum pause between tests of whether the members can reach this node at an address that it
-/// prefers to the advertised one. The pause is also at least a second per member, because all
-/// members may be testing at once.
+/// If a node has a better address than the one that it advertises, it regularly asks the members to
+/// dial the better one. This is the minimum pause between those tests. The pause is also at least
+/// one second per member, because all members may be testing at once.
 const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 
 /// The result of asking peers to dial this node at one address, as numbers of peers.
@@ -85,8 +89,8 @@ pub(super) struct AddressFacts {
     pub(super) is_lost: bool,
     /// The machine's other addresses. Addresses of equal rank are tested in this order.
     pub(super) others: Vec<RankedAddress>,
-    /// This machine's source addresses on the connections to the peers that have answered. They are
-    /// preferred as a replacement for a failing advertised address.
+    /// The local addresses from which this node has just connected to peers successfully. If the
+    /// advertised address must be replaced, these are preferred among addresses of equal rank.
     pub(super) sources: Vec<SocketAddr>,
     /// The address that was advertised when the process started.
     pub(super) first: Option<SocketAddr>,
@@ -98,8 +102,8 @@ pub(super) struct AddressFacts {
     /// The result of asking peers to dial the advertised address, at the start of this round of
     /// checks.
     pub(super) check: AddressTest,
-    /// The result of asking peers again to dial the advertised address. The node gives up a failing
-    /// address only after this second test.
+    /// The result of a second test of the advertised address; `None` if there was none yet. A node
+    /// replaces an address that peers can't reach only after this test has confirmed the failure.
     pub(super) recheck: Option<AddressTest>,
     /// Each alternative to the advertised address that peers were asked to dial in this round of
     /// checks, with the result, in the order of testing.
@@ -114,8 +118,8 @@ pub(super) enum AddressStep {
     /// Ask the peers to dial the advertised address again, to confirm its failure before replacing
     /// it.
     Recheck,
-    /// Advertise the given address, because peers can't reach the current one, or because no peer
-    /// is able to test addresses and the node must choose on its own.
+    /// Switch to advertising this address. Either peers can't reach the current one, or no peer can
+    /// test addresses and the node has chosen on its own.
     Leave(SocketAddr),
     /// Advertise the given address, because it is preferred to the current one (see
     /// [`AddressRank`]), and all members can reach it.
@@ -130,9 +134,11 @@ pub(super) enum AddressStep {
 /// results of earlier rounds of reachability tests.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// When the advertised address became suspect, which starts the [`GRACE_TIME`] before it is
-    /// replaced. It is suspect if the machine no longer has it, or if no member is connected and
-    /// the peers are too old to test it.
+    /// Since when the advertised address has seemed broken. It is replaced only after
+    /// [`GRACE_TIME`]. It seems broken in two cases:
+    ///
+    /// - the machine no longer has the address;
+    /// - no member is connected, and the peers' versions are too old to test the address.
     doubted_since: Option<Time>,
     failing_rounds: usize,
     /// A preferred address that this node is waiting to advertise, and the time since which all
@@ -141,12 +147,12 @@ pub(super) struct AddressChooser {
     tested_at: Option<Time>,
     moved_at: Time,
     returns: u32,
-    /// Whether peers have successfully dialled the advertised address, with none failing, in some
-    /// round of checks since the node began to advertise it.
+    /// Whether the currently advertised address has ever worked: in at least one check, all peers
+    /// that dialled it got through.
     is_confirmed: bool,
-    /// The first address that this node has stopped advertising after it had worked, so that the
-    /// node can return to it. It is forgotten at a later change of address if the machine no longer
-    /// has it.
+    /// An address that this node used to advertise, and gave up when it stopped working. It is
+    /// remembered so that the node can return to it. After several switches, this is still the
+    /// earliest such address, unless the machine no longer had it at a later switch.
     abandoned: Option<SocketAddr>,
 }
 
@@ -165,10 +171,12 @@ impl AddressFacts {
         !self.has_verdict() && self.check.too_old > 0 && self.members > 0 && self.linked == 0
     }
 
-    /// Returns the machine's addresses that are preferred to the advertised one, the best first.
+    /// Returns the machine's addresses that would be better to advertise than the current one, the
+    /// best first.
     ///
-    /// If the advertised address is stable, others in the same network are omitted, because they
-    /// may be floating addresses that move between machines.
+    /// Addresses in the same subnet as the current one are omitted, because they may be floating
+    /// IPs that move between machines. They are included if the current address is temporary or
+    /// deprecated.
     pub(super) fn better(&self) -> Vec<RankedAddress> {
         let mut better = self.others.clone();
         let stable = self.current.filter(|_| self.rank.is_stable());
@@ -186,8 +194,9 @@ impl AddressFacts {
 }
 
 impl AddressChooser {
-    /// Returns the address that this node stopped advertising when it failed. A node without seeds
-    /// prefers that address as if `--join` listed it, and so returns to it once it works again.
+    /// Returns the address that this node used to advertise, and gave up when it stopped working. A
+    /// node that was started without `--join` prefers this address, and returns to it once it works
+    /// again.
     pub(super) fn abandoned_address(&self) -> Option<SocketAddr> {
         self.abandoned
     }
@@ -289,8 +298,8 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
             Some(_) => {}
         }
     }
-    // Pick the address that most peers have reached. The preferred addresses were tested first, so
-    // they win a tie.
+    // Pick the tested address that the most peers could reach. In a tie, the first one wins,
+    // because addresses are tested in order of preference.
     let best = facts.tests.iter().min_by_key(|(_, test)| Reverse(test.reached));
     let Some(&(address, test)) = best else { return AddressStep::Keep };
     let beats = |own: AddressTest| test.reached > if facts.is_lost { 0 } else { own.reached };
@@ -301,9 +310,9 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
     }
 }
 
-/// Guesses an address to advertise if the peers are too old to test addresses by dialling them. It
-/// prefers the source address of a working connection to a peer, and then the address that was
-/// advertised at startup.
+/// Guesses which address to advertise, for when the peers run versions that can't test an address.
+/// The first choice is the local address of a working connection to a peer. The second is the
+/// address that was advertised at startup.
 fn guess(facts: &AddressFacts) -> Option<SocketAddr> {
     if facts.check.too_old == 0 {
         return None;

@@ -38,8 +38,9 @@ pub(super) struct RankedAddress {
 /// What a machine knows about its own addresses without asking a peer.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetwork {
-    /// The most preferred addresses to advertise: those of this machine that `--join` lists.
-    /// Without `--join`, it is the address that the node stopped advertising when it failed.
+    /// This machine's addresses that appear in `--join`. They are the first choice to advertise.
+    /// Without `--join`, this holds the address that the node gave up when it stopped working, if
+    /// any.
     pub(super) listed: Vec<SocketAddr>,
     /// The local addresses from which this machine would connect to the seeds. If there are no
     /// seeds, those from which it would connect to the other members.
@@ -62,8 +63,9 @@ impl LocalNetwork {
         }
     }
 
-    /// Returns the best candidates for the address to advertise: those in `listed` and `routed`.
-    /// For a temporary IPv6 address in `routed`, it adds the stable addresses that can replace it.
+    /// Returns the best candidates for the address to advertise: this machine's addresses in
+    /// `--join`, and those from which it reaches other nodes. If one of the latter is a temporary
+    /// IPv6 address, its stable alternatives are included too.
     pub(super) fn preferred(&self) -> impl Iterator<Item = SocketAddr> {
         let stable =
             self.routed.iter().flat_map(|source| stable_instead_of(source.ip(), &self.ipv6));
@@ -72,11 +74,11 @@ impl LocalNetwork {
     }
 }
 
-/// Whether this machine seems to reach `target` only by a default route. `source` is the local
-/// address of the route to `target`, and `default_sources` are those of the default routes.
+/// Guesses whether this machine reaches `target` only through a default route. Such a route matches
+/// any target, even a host that is long gone, so it is no hint which address to advertise.
 ///
-/// A default route matches any target, even a seed that is long gone. So it does not show which
-/// local address to advertise.
+/// `source` is the local address that is used to reach `target`. `default_sources` are the local
+/// addresses of the default routes.
 pub(super) fn is_by_default(target: IpAddr, source: IpAddr, default_sources: &[IpAddr]) -> bool {
     let near_bits = if target.is_ipv4() { 8 } else { 48 };
     default_sources.contains(&source) && shared_bits(target, source) < near_bits

@@ -26,8 +26,8 @@ use crate::peers::address_findings::BetterAddress;
 use crate::peers::handshake::HandshakeError;
 use crate::peers::{PeerInput, PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// While peers can reach the advertised address, the node asks only one connected member to test it
-/// per this many rounds of checks, however large the cluster is.
+/// While the advertised address works, the node asks a connected member to test it only in every
+/// n-th round of checks. This is n. Only one such member is asked, however large the cluster is.
 const IDLE_ROUNDS: usize = 3;
 
 /// A routine check of the advertised address asks at most this many peers of each kind to dial it:
@@ -78,8 +78,8 @@ impl CheckRound<'_> {
         state: AddressState,
         chooser: &mut AddressChooser,
     ) -> AddressState {
-        // If `--join` lists an address of this machine, make sure that the peer port is open for
-        // its IP version. The other nodes may know no other address of this node.
+        // If `--join` lists an address of this machine, other nodes may know this node only by that
+        // address. So make sure that the peer port listens on its IP version (IPv4 or IPv6).
         for seed in self.seed_addresses().filter(|seed| !seed.ip().is_loopback()).filter(is_own) {
             self.listen_for(seed);
         }
@@ -155,8 +155,8 @@ impl CheckRound<'_> {
     }
 
     fn facts(&self, answers: &[DialBackAnswer], is_lost: bool) -> AddressFacts {
-        // Count the members in the current view of the cluster, not in `self.ours`: one may have
-        // connected while the peers were testing the address.
+        // Use the latest view of the cluster, not the copy in `self.ours`. A member may have
+        // connected while the peers were testing this node's address.
         let view = self.shared.view.borrow();
         AddressFacts {
             current: self.ours.hello.address.parse().ok(),
@@ -174,9 +174,9 @@ impl CheckRound<'_> {
     async fn add_own_addresses(&self, facts: &mut AddressFacts, abandoned: Option<SocketAddr>) {
         let is_alone = facts.members == 0;
         let local = self.local_network(is_alone, abandoned);
-        // Rank the advertised address; `current` is `None` if it is a host name. A name gets the
-        // best rank, so that it is kept while the members can reach it. But on a node without other
-        // members, it ranks below any address that has a route to a seed.
+        // Rank the currently advertised address. A host name (`None`) gets the best rank, so it is
+        // kept as long as the members can reach it. The exception is a node without other members:
+        // there, any IP address with a route to a `--join` host beats the name.
         facts.rank = match facts.current {
             Some(current) => local.rank(current.ip()),
             None if is_alone => local.rank(Ipv4Addr::UNSPECIFIED.into()),
@@ -205,9 +205,9 @@ impl CheckRound<'_> {
 
     fn local_network(&self, is_alone: bool, abandoned: Option<SocketAddr>) -> LocalNetwork {
         let mut targets = self.monitor.known_seeds.borrow().clone();
-        // Find this machine's addresses that `--join` lists. A secondary address may move to
-        // another machine, so use the source address of the route to each: that is the primary
-        // address in the same network.
+        // Find this machine's addresses that appear in `--join`. One of them may be a secondary
+        // (floating) IP, which can move to another machine. So replace each by the source address
+        // that the kernel uses to reach it, which is the primary address in that subnet.
         let mut listed = own_address::routing_to(targets.iter().copied().filter(is_own));
         if self.monitor.seeds.is_empty() {
             listed.extend(abandoned.filter(|address| !is_alone && is_own(address)));
@@ -248,8 +248,9 @@ impl CheckRound<'_> {
         }
         let mut answers = self.ask(peers, current).await;
         if answers.is_empty() && self.ours.has_links() {
-            // Members are connected, but none has answered the request to test this node's address.
-            // They may have changed their own addresses since they connected, so ask the seeds.
+            // No member has answered the request to test this node's address, although some are
+            // connected. Their own addresses may have changed since they connected. So ask the
+            // `--join` hosts instead.
             let resolving = timeout(RESOLVING_TIME_MAX, self.monitor.resolve_seeds(current));
             self.seeds = resolving.await.unwrap_or_default();
             let count = if asks_everyone { QUERIES_MAX } else { SAMPLE_MAX };
@@ -283,12 +284,12 @@ impl CheckRound<'_> {
         seeds.into_iter().map(|address| DialBackPeer { member: None, address })
     }
 
-    /// Returns the peers to ask for a routine test of the advertised address:
+    /// Returns the peers that a routine check asks to dial this node's advertised address:
     ///
-    /// - connected members, in rotation;
-    /// - members with connection problems: they accept connections but don't dial this node, or
-    ///   their own address has failed a test;
-    /// - a few seeds.
+    /// - a few connected members, in rotation;
+    /// - a few members that accept connections but never dial back, or whose own address has failed
+    ///   a test;
+    /// - a few `--join` hosts.
     fn sample(&self, state: AddressState) -> Vec<DialBackPeer> {
         let SharedPeerState { addresses, link_errors, .. } = self.shared;
         let one_way = HandshakeError::OneWay(self.ours.hello.address.clone()).to_string();
@@ -350,8 +351,9 @@ impl CheckRound<'_> {
         Some(format!("{who} can't reach {name} at its advertised address {address}; {why}"))
     }
 
-    /// Records, for diagnostics, why the node does not advertise an address of a better rank.
-    /// `answers` are the results of testing that address, if this round has tested it.
+    /// If this machine has a better address than the advertised one, records for diagnostics why
+    /// the node has not switched to it. `answers` are the peers' results of dialling the better
+    /// address, or `None` if this round has not tested it.
     fn report_better_address(&self, facts: &AddressFacts, answers: Option<&[DialBackAnswer]>) {
         let better = facts.better().first().map(|ranked| ranked.address);
         let Some(better) = better.filter(|_| facts.members > 0 && !facts.is_failing()) else {
@@ -401,9 +403,10 @@ impl CheckRound<'_> {
         }
     }
 
-    /// Makes the node advertise `address` to its peers, and waits until the change is saved. If it
-    /// already advertises `address`, this only corrects an outdated address in its entry of the
-    /// member list.
+    /// Makes the node advertise `address` to its peers, and waits until the change is saved.
+    ///
+    /// Calling this with the current address is useful too: it updates this node's entry in the
+    /// member list, in case that still has an older address.
     async fn advertise(&self, address: String) {
         let _ = self.shared.inputs.send(PeerInput::OwnAddress(address.clone())).await;
         let before = &self.ours.hello.address;

@@ -18,11 +18,12 @@ use common::ops::frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// A user's time slice: how many of its short requests one iteration of the event loop handles.
+/// For fairness between users: how many short requests of one user the event loop handles per
+/// iteration.
 const TIME_SLICE: u32 = 128;
 
-/// A user's window: how many short reads it may have in flight. The same limit applies separately
-/// to its short writes.
+/// For fairness between users: how many short reads one user may have in flight. It may have as
+/// many short writes in addition.
 const WINDOW: u32 = 2_048;
 
 /// For fair scheduling, parsing this many bytes of JSON costs as much as one short request.
@@ -30,17 +31,19 @@ const JSON_BYTES: usize = 1024;
 /// For fair scheduling, copying or storing this many bytes costs as much as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
-/// While other users are waiting for answers, each request counts this many times towards its
-/// user's fairness limits. For root and the daemon's user, the factor is a quarter of this.
+/// While other users are waiting for answers, a user's fairness limits are tightened: each of its
+/// requests costs this many times as much. For root and the daemon's user, the factor is only a
+/// quarter of this.
 const CONTENDED_COST: u32 = 8;
 
-/// While no other user waits, root and the daemon's user may do this many times the usual work per
-/// iteration of the event loop, and their short requests are not counted. Large requests still
-/// count, or they could delay a health probe by seconds.
+/// While no other user is waiting, root and the daemon's user may do this many times as much work
+/// per iteration of the event loop as others. Their short requests then cost nothing. Their large
+/// ones are still limited, or they could delay a health probe by seconds.
 const ROOT_TIME_SLICES: usize = 4;
 
 /// After this time, an unanswered request no longer counts towards its user's limit of requests in
-/// flight. It may be waiting for a Raft majority, and must not block requests that need none.
+/// flight. Otherwise requests that are stuck waiting for a Raft majority would block those that
+/// need no majority.
 pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The longest that a request is delayed because its user has too many requests in flight. It then
@@ -50,16 +53,16 @@ const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 /// While other users are waiting, an unprivileged user must pause between request lines above this
 /// size, so that parsing those lines does not monopolise the event loop.
 const PACED_BYTES: usize = 32 * 1024;
-/// While other users are waiting, an unprivileged user's large request is delayed by this multiple
-/// of the time that parsing its previous one took.
+/// Throttles the parsing of large requests while other users are waiting. If an unprivileged user's
+/// request took 1 ms to parse, its next large request is delayed by this many milliseconds.
 const PAUSE_FACTOR: u32 = 3;
 
-/// The shortest pause between parsing a user's large requests. Timers are no finer, so shorter
-/// pauses accumulate until they reach this length.
+/// The shortest pause that is used to throttle a user's large requests. Timers have no finer
+/// resolution, so shorter pauses are added up until they reach this length.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// For this long after its request, a user still counts as competing with other users, since its
-/// next request may follow at once.
+/// For fair scheduling, a user still counts as active for this long after its last request, because
+/// the next one may follow at once.
 const LINGER: Duration = Duration::from_millis(10);
 
 /// The estimated work for a request, as a multiple of the work for a short request.
@@ -70,8 +73,9 @@ pub(crate) struct RequestCost {
 }
 
 impl RequestCost {
-    /// The fixed, high scheduling cost of a request that may cause much work although it is short,
-    /// such as a list.
+    /// The cost, for fair scheduling, of a request that is short but may cause much work, such as
+    /// listing keys. It takes all the work that an unprivileged user may do in one iteration of the
+    /// event loop.
     pub(crate) const HIGH: Self =
         Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CONTENDED_COST) as usize };
 
@@ -90,8 +94,8 @@ pub(super) struct FairScheduler {
     /// The reference count of this `Arc` tracks the requests in flight of all users, because each
     /// request's [`InFlightPermit`] holds a clone.
     in_flight: Arc<()>,
-    /// The uid of the latest request, and the last time that a request came from another uid than
-    /// the one before. A recent change shows that users are competing.
+    /// The uid that sent the latest request, and when that uid last changed. A recent change shows
+    /// that several users are competing for the node.
     latest: Mutex<(Option<u64>, Option<Instant>)>,
 }
 
@@ -114,8 +118,8 @@ pub(crate) struct UserThrottle {
     pause: tokio::sync::Mutex<Duration>,
 }
 
-/// Counts a request towards its user's limit of requests in flight. Until it is dropped, other
-/// users see that this user is waiting for an answer.
+/// Counts a request towards its user's limit of requests in flight, until it is dropped. While it
+/// exists, this user counts as waiting, which tightens the fairness limits of other users.
 #[derive(Debug)]
 pub(crate) struct InFlightPermit {
     _counted: [Arc<()>; 2],
@@ -158,9 +162,9 @@ impl UserThrottle {
         InFlightPermit { _counted: counted, _window: window.await }
     }
 
-    /// Runs `parse` on a request line of `bytes` bytes. Parsing blocks the event loop. So if the
-    /// line is large and other users are waiting, an unprivileged user first pauses to make up for
-    /// its earlier large lines.
+    /// Runs `parse` for a request of `bytes` bytes, after a pause if its user must be throttled.
+    /// Parsing blocks the event loop. So while other users are waiting, an unprivileged user's
+    /// large request is delayed in proportion to the time that its earlier ones took to parse.
     pub(crate) async fn paced<T>(&self, bytes: usize, parse: impl FnOnce() -> T) -> T {
         if bytes <= PACED_BYTES || self.is_privileged || !self.do_others_wait() {
             return parse();

@@ -14,19 +14,22 @@ use crate::control::limits::memory_budget::{
 use crate::control::limits::user_share::PerUserLimits;
 use crate::control::reply_writer::EncodedReplyLines;
 
-/// The limit for one client's unread answers plus the estimated size of those still to come. At
-/// this limit, its requests that may have large answers are delayed.
+/// Limits the memory for one client's replies: those that it has not read yet, plus an estimate for
+/// those still to come. At this limit, the daemon delays the client's requests that may have large
+/// replies.
 const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
-/// The size that flow control assumes for a large answer, until a connection has had real ones.
+/// The initial estimate for the size of a large reply on a new connection. Flow control adjusts it
+/// as real replies are sent.
 const ANSWER_BYTES: usize = LONG_REPLIES_BYTES_MAX / 4;
 
 /// Flow control estimates the size of a connection's next large answer from its recent ones. The
 /// estimate never falls below this size.
 const ANSWER_BYTES_MIN: usize = 64 * 1024;
 
-/// The counters that limit one connection's requests and unread answers. The queue of unread lines
-/// has no other bound.
+/// The flow control counters of one client connection. They limit its open requests, and the
+/// replies that its client has not read yet. The reply queue itself is unbounded, and relies on
+/// these limits.
 #[derive(Debug)]
 pub(crate) struct ClientFlowControl {
     pub(crate) share: Arc<PerUserLimits>,
@@ -34,7 +37,7 @@ pub(crate) struct ClientFlowControl {
     pub(crate) agent: Option<Arc<ConnectedAgent>>,
     /// The memory that the connection's unanswered requests take.
     pub(crate) request_bytes: ConnectionMemoryShare,
-    /// The memory that the queue of unread lines takes.
+    /// The memory taken by queued replies that the client has not read yet.
     pub(crate) unread: ConnectionMemoryShare,
     /// Orders the connections by when their clients last read a reply: lower means longer ago. It
     /// is a sequence number, not a time.
@@ -42,14 +45,15 @@ pub(crate) struct ClientFlowControl {
     /// The number of requests whose answer was not completely written to the client yet. At its
     /// limit, no more requests are read from the connection.
     pub(crate) outstanding: AtomicUsize,
-    /// The number of outstanding requests without an id; at most one.
+    /// The number of unanswered requests that have no id. It is 0 or 1, because such a request must
+    /// be answered before the next one is handled.
     pub(crate) requests_without_id: AtomicUsize,
-    /// The numbers of unanswered requests whose answers may be large. Index 0 counts those that may
-    /// wait for other nodes, and index 1 those that this node answers alone.
+    /// Counts this connection's unanswered requests that may have large replies. Index 0 counts
+    /// those that may need other nodes, and index 1 those that this node answers alone.
     long_replies: [AtomicUsize; 2],
-    /// The estimated size of this connection's next large answer, used to limit how many are
-    /// requested at once. A larger answer raises the estimate. Each answered request that could
-    /// have had a large answer lowers it by an eighth.
+    /// The estimated size of this connection's next large reply. It determines how many requests
+    /// with large replies are admitted at once. The estimate jumps up to any larger reply, and
+    /// decays by an eighth each time that such a request is answered.
     answer_bytes: AtomicUsize,
     /// The number of watch lines that were not written yet.
     pub(crate) watch_lines: AtomicUsize,
@@ -60,11 +64,13 @@ pub(crate) struct ClientFlowControl {
     pub(crate) written: Notify,
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
-    /// Whether the daemon has shut down the client's input, which may have cut off a line.
+    /// Whether the daemon has shut down the receiving side of this connection. An incomplete last
+    /// line is then discarded, because the shutdown may have cut it off.
     pub(crate) is_input_closed: AtomicBool,
     /// Whether the client has sent a binary frame, which shows that it accepts frames as replies.
     pub(crate) reads_frames: AtomicBool,
-    /// Counts the connection towards the limits for as long as any part of its socket is in use.
+    /// Counts this connection towards the connection limits, for as long as any task still uses its
+    /// socket.
     _slot: ConnectionPermit,
 }
 
@@ -108,12 +114,14 @@ impl ClientFlowControl {
         }
     }
 
-    /// Counts a request that may have a long answer.
+    /// Records, for flow control, that a request with a possibly large reply was admitted.
+    /// `is_local` says that this node answers it without contacting other nodes.
     pub(crate) fn expect_long_reply(&self, is_local: bool) {
         self.long_replies[usize::from(is_local)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records that a request counted by [`Self::expect_long_reply`] was answered.
+    /// Records that a request counted by [`Self::expect_long_reply`] was answered. It also lowers
+    /// the estimated size of the next large reply by an eighth.
     pub(crate) fn on_long_reply(&self, is_local: bool) {
         self.long_replies[usize::from(is_local)].fetch_sub(1, Ordering::Relaxed);
         let bytes = self.answer_bytes.load(Ordering::Relaxed);
@@ -133,9 +141,11 @@ impl ClientFlowControl {
         self.unread.bytes() > 0
     }
 
-    /// Marks the client as having just read its replies. When memory is short, a user's clients
-    /// that have not read for longest are disconnected first. This is also called when the client's
-    /// empty queue gets a line, since it had nothing to read until then.
+    /// Records that the client has just read some of its replies. When memory is short, a user's
+    /// clients that have gone longest without reading are disconnected first.
+    ///
+    /// Also call this when a reply enters an empty queue, so that a client is not penalised for
+    /// having had nothing to read.
     pub(crate) fn note_read(&self) {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.read_at.store(COUNT.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);

@@ -43,12 +43,13 @@ const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
 /// 2 Mbit/s.
 const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 
-/// How far a long request line that an agent relays may fall behind its minimum transfer rate. This
-/// allows for a lost packet, which stalls the agent's link for a while.
+/// How long a large request that an agent relays may stall, before it counts as arriving too
+/// slowly. This allows for a lost packet, which stalls the agent's link for a while.
 const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The agents of one role together may hold at most this many times the number of connections that
-/// are still free. So one role can never take all connections.
+/// Keeps the agents of one role from taking all of this node's connections. They may hold at most
+/// this many times as many as remain free. With 3, that is three quarters of those available to
+/// them.
 const ROLE_FACTOR: usize = 3;
 
 /// The memory that a connection may use even if the budget for all clients is exhausted: enough for
@@ -62,15 +63,16 @@ const PARTS: usize = 4;
 /// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-/// A user's memory limit for watches is this many bytes multiplied by `--user-limit`. So lowering
-/// that flag also lowers the number of watches.
+/// Scales a user's memory for watches with `--user-limit`: the user gets this many bytes for each
+/// open request that the flag allows.
 const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
 
 /// The bytes of watch memory that one semaphore permit stands for. With one permit per byte, the
 /// total would exceed a semaphore's maximum on a 32-bit machine.
 const WATCH_PERMIT_BYTES: usize = 16;
 
-/// The estimated memory that a request takes in the node's tables, in addition to its line.
+/// The estimated memory for the node's bookkeeping of one open request, in addition to the
+/// request's own bytes.
 pub(crate) const REQUEST_BYTES: usize = 1024;
 
 /// Once the table of per-user limits has more entries than this, users without a connection are
@@ -97,7 +99,8 @@ pub(crate) struct ClientMemoryBudget {
     scheduler: Arc<FairScheduler>,
 }
 
-/// Counts one connection towards the limits. While it exists, its user's limits are kept.
+/// Counts one client connection towards the connection limits, until it is dropped. It also keeps
+/// its user's entry in the table of per-user limits alive.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     _permit: UserQuotaPermit,
@@ -108,9 +111,10 @@ pub(crate) struct ConnectionPermit {
 /// The memory and the permits that a request holds until it is answered.
 #[derive(Debug, Default)]
 pub(crate) struct RequestPermits {
-    /// The bytes that the request counts in its connection's `request_bytes`.
+    /// The memory that this request has reserved in its connection's budget (`request_bytes`).
     pub(crate) bytes: usize,
-    /// A permit for an answer with many keys.
+    /// A slot under the limit of concurrent list requests, whose replies may hold many keys. `None`
+    /// for other requests.
     pub(crate) list: Option<UserQuotaPermit>,
     /// Counts the request towards its user's limit of open requests. For a watch, it counts towards
     /// the memory limit for watches instead.
@@ -123,20 +127,21 @@ pub(crate) struct RequestPermits {
 }
 
 impl RequestPermits {
-    /// Reserves memory for a watch whose request line has `line_bytes` bytes; `None` if too little
-    /// is free. It does not wait: that would block the connection's next request, which might free
-    /// memory by cancelling a watch.
+    /// Reserves memory for a watch whose request is `line_bytes` long. Returns `None` at once if
+    /// too little is free. Waiting could deadlock: it would block the connection's next request,
+    /// which might be the one that frees memory by cancelling a watch.
     pub(crate) fn for_watch(share: &PerUserLimits, line_bytes: usize) -> Option<Self> {
         // The line counts twice: its keys are stored in the watch, and in the index of watches.
         let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
     }
 
-    /// Releases a request's scheduling permits and its `list` permit while the request is held back
-    /// for a slow link, so that it does not block other requests.
+    /// Releases a request's fairness permits and its `list` permit (a slot for a large reply). Call
+    /// this when backpressure delays the request, so that it does not block other requests
+    /// meanwhile.
     ///
-    /// A write keeps its `list` permit, which allows a large answer. Once the write is applied, it
-    /// is too late to refuse it for lack of that permit.
+    /// A write keeps its `list` permit. Its reply may be large, and once the write is applied, it
+    /// can't be refused any more for lack of a slot.
     pub(crate) fn release_while_held(&mut self, is_write: bool) {
         self.time_slice = None;
         self.in_flight = None;
@@ -204,7 +209,8 @@ impl ClientMemoryBudget {
     }
 
     /// Returns the resource limits that all connections of the user `uid` share, and creates them
-    /// at first use. An agent counts as one user, with a `uid` above `u32::MAX`.
+    /// at first use. For an agent, `uid` is a pseudo id above `u32::MAX`, so that all its clients
+    /// count as one user.
     pub(crate) fn share(&self, uid: u64) -> Arc<PerUserLimits> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
@@ -264,8 +270,8 @@ impl ClientMemoryBudget {
     }
 }
 
-/// Counts a connection's bytes, and adds them to the totals of its user and of all clients.
-/// Dropping it subtracts them again.
+/// Tracks the memory that one client connection uses. Each change also updates the total of its
+/// user, and the total of all clients. Dropping it subtracts the connection's bytes from both.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemoryShare {
     all: Arc<AtomicUsize>,
@@ -330,16 +336,17 @@ impl Drop for ConnectionMemoryShare {
     }
 }
 
-/// Allows a connection to buffer a long line while it arrives.
+/// Allows a connection to buffer one large request while it arrives. There are only a few of these
+/// permits, which bounds the memory for incomplete requests.
 #[derive(Debug)]
 pub(crate) struct LargeRequestPermit {
     permit: UserQuotaPermit,
     /// When the large request must be complete. After that, the connection is closed if other
     /// clients are waiting to send a large request.
     deadline: Instant,
-    /// For a client behind an agent, each received byte postpones `deadline`, but only for this
-    /// many more bytes. Without that limit, the client could keep the permit forever by sending one
-    /// large request after another.
+    /// How many more received bytes may extend `deadline`. This is 0 for a local client: only
+    /// clients behind an agent earn extra time by sending. Without this cap, such a client could
+    /// keep the permit forever by sending one large request after another.
     credit_bytes: usize,
 }
 
@@ -364,9 +371,9 @@ impl LargeRequestPermit {
     }
 }
 
-/// Runs `future`, but gives up and returns `None` if the connection has held `permit` past its
-/// deadline while other clients may be waiting to send a large request. Without a permit, there is
-/// no time limit.
+/// Runs `future`, but keeps a slow client from holding `permit` while others need it. Returns
+/// `None` if the permit's deadline has passed and other clients may be waiting to send a large
+/// request. If `permit` is `None`, there is no time limit.
 pub(crate) async fn unless_permit_is_needed<T>(
     permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,

@@ -23,11 +23,11 @@ pub(super) struct PermitPool {
 }
 
 impl PermitPool {
-    /// Creates a pool with `all` permits in total. If `all` is `None`, only unprivileged users are
-    /// limited.
+    /// Creates a pool with `all` permits in total. If `all` is `None`, root and the daemon's user
+    /// have no limit.
     ///
-    /// Each unprivileged user may take a quarter of `divided`, or of `all` if that is less.
-    /// Together they may take three such quarters.
+    /// `divided` is the amount on which the limits of unprivileged users are based, capped at
+    /// `all`. Each of them may take a quarter of it, and all of them together three quarters.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
         let permits = |count| Arc::new(Semaphore::new(count));

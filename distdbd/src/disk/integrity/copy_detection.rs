@@ -30,18 +30,21 @@ struct FileIdentity {
     inode: u64,
     /// The creation time since the Unix epoch; `None` if the file system does not record it.
     created_ns: Option<u128>,
-    /// `None` if the file system has no subvolumes.
+    /// The subvolume that holds the file; `None` if the file system has no subvolumes. It tells a
+    /// btrfs snapshot from the original, which has the same inode and creation time.
     subvolume: Option<SubvolumeId>,
 }
 
-/// Identifies a subvolume. A kernel upgrade may change which variant is available, so only ids of
-/// the same variant are compared.
+/// Identifies a subvolume of a file system such as btrfs. Which variant is available depends on the
+/// kernel version. Ids of different variants are never compared, so that a kernel upgrade doesn't
+/// make a directory look like a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubvolumeId {
     /// The subvolume's number, which `statx` reports since Linux 6.10.
     Number(u64),
-    /// The `f_fsid` of btrfs, which combines the subvolume's number and the file system's UUID. It
-    /// is not used on other file systems, such as XFS, which derive it from the device number.
+    /// The `f_fsid` from `statvfs`, which on btrfs combines the subvolume's number and the file
+    /// system's UUID. It is used only on btrfs. Others, such as XFS, derive it from the device
+    /// number, which may change at each boot.
     Fsid(u64),
 }
 
@@ -104,8 +107,8 @@ impl SubvolumeId {
     }
 }
 
-/// Pads `mark`, the line to store in the data directory's lock file, to a fixed length. So writing
-/// it in place leaves nothing of an earlier, longer line.
+/// Pads `mark`, a line for the data directory's lock file, to a fixed length. The line is
+/// overwritten in place, so without padding, the end of a longer old line would remain.
 pub(crate) fn padded(mark: &str) -> String {
     format!("{mark:<63}\n")
 }
@@ -126,8 +129,8 @@ pub(crate) fn needed_mark(
     if noted.starts_with(twin_mark::LINE) {
         return Ok(None);
     }
-    // The lock file records its own inode and creation time, to detect copies. Earlier versions
-    // recorded those of the directory instead, so accept them too.
+    // To detect copies, the lock file stores its own inode and creation time. A lock file written
+    // by an earlier version stores those of the directory instead. Accept that form too.
     let is_of_directory = |noted: FileIdentity| {
         File::open(directory)
             .and_then(|opened| FileIdentity::of(&opened))

@@ -33,15 +33,16 @@ pub(crate) struct DiskReadBackCheck {
 #[derive(Debug)]
 struct FileReadBackSamples {
     first: ReadBackSample,
-    /// A sample of the latest write that began in an earlier block than `latest`.
+    /// A sample of the most recent write that began in an earlier disk block than the latest write.
     ///
-    /// `latest` alone may not show that an older copy has replaced the file: direct I/O rewrites
-    /// the whole current block, and so can put that sample back.
+    /// It helps to detect that the file was replaced by an older copy. A sample from the current
+    /// block could miss that: each direct I/O write rewrites that whole block, which restores the
+    /// sample.
     settled: ReadBackSample,
     latest: ReadBackSample,
-    /// The samples `settled` and `latest` as they were at the previous check. They reveal an older
-    /// copy that has replaced the file since then. Newer samples may not, because their writes may
-    /// have gone into the copy.
+    /// Two samples of writes from before the previous check: `settled` and `latest` as they were
+    /// then. If an older copy has replaced the file since, it lacks these writes. Newer samples may
+    /// not reveal the copy, because they may have been written into it.
     earlier: [ReadBackSample; 2],
     /// The file's inode and change time at the previous check. An unchanged file is not read again.
     version: Option<(u64, i64, i64)>,
@@ -89,15 +90,17 @@ impl DiskReadBackCheck {
         }
         self.next_check = Some(now + INTERVAL);
         self.files.iter_mut().find_map(|(name, file)| {
-            // Report only changed content, and ignore I/O errors. A separate check of the directory
-            // finds missing and truncated files, and the next write finds a failed disk.
+            // Report a file only if its content has changed. Read errors are ignored, because their
+            // causes are detected elsewhere: a missing or truncated file by the check of the
+            // directory, and a failed disk by the next write.
             matches!(file.check(&directory.join(name)), Ok(false)).then(|| name.clone())
         })
     }
 }
 
 impl FileReadBackSamples {
-    /// Returns whether the file at `path` still contains the samples.
+    /// Reads back the sampled writes from the file at `path`. Returns false if the file no longer
+    /// contains the bytes that this process wrote.
     fn check(&mut self, path: &Path) -> io::Result<bool> {
         let found = fs::metadata(path)?;
         let version = Some((found.ino(), found.ctime(), found.ctime_nsec()));

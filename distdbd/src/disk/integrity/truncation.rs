@@ -31,7 +31,8 @@ impl KnownFileLengths {
         found.bytes == 0 || self.seen.get(name).is_some_and(was_longer)
     }
 
-    /// Records `bytes` as the length that a file must have, even if it was longer before.
+    /// Sets the expected length of the file `name` to `bytes`, even if a greater length was
+    /// recorded before. A shorter file then counts as truncated.
     pub(crate) fn set(&mut self, directory: &Path, name: &str, bytes: u64) {
         if let Ok(found) = fs::metadata(directory.join(name)) {
             self.seen.insert(name.to_owned(), FileLength { inode: found.ino(), bytes });

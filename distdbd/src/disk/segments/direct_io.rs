@@ -21,16 +21,16 @@ use rustix::fs::{SeekFrom, seek};
 /// The alignment of offsets, lengths and buffers for direct I/O. It suits sectors of up to 4 KiB.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// The size of the largest direct write. At this size, a disk's bandwidth matters more than its
-/// latency.
+/// The maximum size of one direct write; larger writes are split. That costs little, because at
+/// this size the disk's bandwidth matters more than its latency.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The length to which a direct write is padded with zeros when it reaches blocks that were never
-/// written. A write of more than half this length is not padded.
+/// A small direct write into never-written blocks of a log segment is padded with zeros to this
+/// length. Small means at most half of this length.
 ///
-/// The first write to a block also changes the file's metadata, which slows the sync. Padding
-/// spares the following writes that cost. It matters in segments that were needed too soon to be
-/// filled with zeros, such as a node's first.
+/// The first write to a block also changes the file's metadata, which slows the sync. With padding,
+/// one write pays that cost for the following ones. This matters if there was no time to fill the
+/// segment with zeros in advance, as for a node's first segment.
 ///
 /// Buffered writes are not padded: on btrfs, that does not speed up the sync.
 const FILL_BYTES: usize = 256 * 1024;
@@ -38,10 +38,11 @@ const FILL_BYTES: usize = 256 * 1024;
 /// The file system type of XFS, which nix does not define for musl.
 pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 
-/// A segment that is open for direct I/O.
+/// A log segment that is open for direct I/O.
 ///
-/// Invariant: if `end` is set, the aligned part of `buffer` begins with the bytes of the file from
-/// the last block boundary up to `end`.
+/// Direct I/O writes whole blocks, so each append must rewrite the partly filled last block.
+/// Invariant: if `end` is set, `buffer` holds that block's bytes up to `end`, starting at its first
+/// aligned address.
 #[derive(Debug)]
 pub(crate) struct DirectIoSegment {
     file: File,
@@ -72,19 +73,24 @@ impl DirectIoSegment {
         Some(Self { file, file_bytes, filled, buffer, end: None })
     }
 
-    /// Writes `bytes` at `offset`. The file must have only zeros from `offset` on. Returns false if
-    /// the caller must use the page cache instead, for this write and all later ones.
+    /// Appends `bytes` to the log segment at `offset`, with direct I/O. The file must hold only
+    /// zeros from `offset` on.
+    ///
+    /// Returns false if direct I/O is not possible. The caller must then use buffered I/O, for this
+    /// write and all later ones.
     pub(crate) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<bool> {
         if (offset + bytes.len() as u64).next_multiple_of(BLOCK_BYTES as u64) > self.file_bytes {
             return Ok(false);
         }
         while !bytes.is_empty() {
-            // Split only at block boundaries. After a power failure, a sector with only a part of
-            // its new bytes would count as damaged, not as a torn write.
+            // Split a large write only at block boundaries, so that no sector is written in two
+            // steps. A power failure between the steps would leave the sector with half of its new
+            // bytes. Recovery would take that for corruption, not for a torn write.
             let (piece, rest) =
                 bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - offset_in_block(offset)));
             match self.write_blocks(offset, piece) {
-                // The device needs a larger alignment, or the file system lacks space for metadata.
+                // Fall back to buffered I/O. Either the device needs a larger alignment (`EINVAL`),
+                // or the file system has no space for the metadata of a direct write.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput || is_full(&error) => {
                     return Ok(false);
                 }
@@ -121,8 +127,8 @@ impl DirectIoSegment {
         if start + needed as u64 <= self.filled || needed > FILL_BYTES / 2 {
             return needed;
         }
-        // End the zero padding before the file's last block. If someone has truncated the file,
-        // writing that block would restore its length, and the truncation would go unnoticed.
+        // Never pad into the file's last block. If another process has truncated the file, writing
+        // that block would restore the full length, and so hide the truncation.
         let left = usize::try_from(self.file_bytes - start - 1).unwrap_or(usize::MAX);
         needed.max(FILL_BYTES.min(left - left % BLOCK_BYTES))
     }

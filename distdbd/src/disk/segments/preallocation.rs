@@ -26,15 +26,17 @@ use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
 use crate::disk::temp_file::TempFile;
 
-/// How long the event loop waits for the disk space of a new log segment, before it assumes
-/// success. This is half of the default election timeout.
+/// How long the event loop waits while disk space is allocated for a new log segment. After that,
+/// it assumes that the allocation will succeed. This is half of the default election timeout.
 ///
-/// It must be long enough for a full disk to report its error, which XFS and btrfs do only after
-/// flushing their caches. It applies even with ample free space, because a quota may be exhausted.
+/// A full disk must be able to report its error within this time. XFS and btrfs flush their caches
+/// first. The event loop waits even if the disk has ample free space, because a quota may be
+/// exhausted.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A segment that a background thread is reserving and filling with zeros. Without the zeros, the
-/// first sync of each block would cost an additional commit of the file system's journal.
+/// A future log segment that a background thread is preparing: it allocates the disk space, and
+/// fills it with zeros. Without the zeros, the first sync of each block would cost an extra commit
+/// of the file system's journal.
 #[derive(Debug)]
 pub(crate) struct SegmentPreallocation {
     pub(crate) name: String,
@@ -47,18 +49,20 @@ pub(crate) struct SegmentPreallocation {
     thread: JoinHandle<io::Result<TempFile>>,
 }
 
-/// The next segment of the log, whose space is reserved or assumed to be.
+/// The next log segment. Its disk space is allocated, or the allocation is still running and is
+/// assumed to succeed.
 #[derive(Debug)]
 pub(crate) struct PreallocatedSegment {
     pub(crate) name: String,
-    /// The log segment's file. It is `None` once allocating disk space for it has timed out; from
-    /// then on, only the log writer's thread extends the file.
+    /// The log segment's file, for allocating more space. It is set to `None` if an allocation
+    /// times out. Any further growth is then left to the log writer's thread.
     file: Option<Arc<File>>,
     /// The length that the segment's file will have after the log writer's thread has run the
     /// operations that are already queued.
     pub(crate) bytes: u64,
-    /// The length that the log was told this segment has. If the file is still shorter, it must be
-    /// extended before the log writes to it.
+    /// The segment length that the log has requested, and relies on. It can exceed the file's
+    /// length if an allocation was put off. The file must then be extended before the log writes to
+    /// it.
     promised_bytes: u64,
 }
 
@@ -70,8 +74,8 @@ pub(crate) enum SegmentGrowOutcome {
     Unchanged,
     /// The additional disk space for the log segment is allocated.
     Done,
-    /// Allocating the disk space has not finished in time, and continues in the background. Queue
-    /// this operation for the log writer, which then waits for the allocation.
+    /// The allocation has timed out, but continues in the background. The caller must queue this
+    /// operation, which makes the log writer's thread wait for the allocation to finish.
     Running(QueuedDiskOperation),
 }
 
@@ -93,9 +97,9 @@ impl SegmentPreallocation {
             // Report that the disk space is allocated. This fails only if the event loop has given
             // up waiting for the report.
             let _ = result_sender.send(temporary.file().try_clone()?);
-            // Write the zeros with pauses only if the log will use direct I/O. Each pause also
-            // drops the zeros from the page cache, and buffered log writes need those pages to stay
-            // cached.
+            // Pause between the writes of zeros only if the log will use direct I/O. At each pause,
+            // `fill` evicts the zeros from the page cache. That would slow down buffered log
+            // writes, which need those pages cached.
             let is_paced = sync && direct_io::supports_direct_io(temporary.file());
             fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
                 .map(|()| temporary)
@@ -107,9 +111,11 @@ impl SegmentPreallocation {
         self.thread.is_finished()
     }
 
-    /// Waits for the background thread to allocate the segment's disk space, until `timeout` after
-    /// that thread's start at the latest. Returns the segment, and an operation for the log writer
-    /// that renames the temporary file.
+    /// Waits until the background thread has allocated the segment's disk space. `timeout` counts
+    /// from that thread's start; after it, success is assumed.
+    ///
+    /// Returns the segment, and an operation to queue for the log writer, which gives the temporary
+    /// file its final name.
     pub(crate) fn take(
         self,
         timeout: Duration,
@@ -161,8 +167,8 @@ impl PreallocatedSegment {
         Ok(growth)
     }
 
-    /// If the segment's file is shorter than the log was told, returns an operation for the log
-    /// writer that extends and syncs the file. Otherwise returns `None`.
+    /// Returns an operation for the log writer that extends the segment's file to the length that
+    /// the log has requested, and syncs it. Returns `None` if the file is already long enough.
     pub(crate) fn into_last_growth(self) -> Option<QueuedDiskOperation> {
         let Self { name, bytes, promised_bytes, .. } = self;
         (promised_bytes > bytes).then(|| -> QueuedDiskOperation {
@@ -191,7 +197,7 @@ fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<T
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 
-/// The most attempts at an allocation that signals interrupt. Signals are rare, so more
+/// How many times `fallocate` is tried if it keeps failing with `EINTR`. Signals are rare, so more
 /// interruptions in a row mean that something else is wrong.
 const ATTEMPTS_MAX: usize = 16;
 

@@ -7,19 +7,20 @@ use std::time::Duration;
 /// A new log segment is filled with zeros in writes of this size, with pauses between them.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
 
-/// The longest pause between two writes of zeros to the next log segment. Pauses are skipped as the
-/// log grows, so that the segment is ready in time.
+/// The next log segment is filled with zeros in pieces, with a pause of at most this length between
+/// them. The faster the log grows, the more pauses are skipped, so that the segment is ready in
+/// time.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// Whenever the log has grown by this many bytes, the thread that fills the next segment with zeros
-/// skips one pause.
+/// Each time the log grows by this many bytes, the thread that fills the next segment with zeros
+/// skips one pause. So it can write zeros four times as fast as the log grows.
 ///
-/// Filling begins when the current segment is half full. At this rate, all pauses are skipped by
-/// the time that it is three quarters full.
+/// It starts when the current segment is half full, and so has no pauses left once that is three
+/// quarters full.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
-/// The maximum number of queued signals to skip a pause while a log segment is filled with zeros.
-/// It equals the number of pauses for the largest segment, 1 GiB.
+/// The capacity of the channel that tells the thread that fills a log segment with zeros to skip a
+/// pause. It holds one signal for every pause in the largest possible segment, 1 GiB.
 const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
 /// Controls the background thread that fills the next log segment with zeros: the faster the log
@@ -53,9 +54,9 @@ impl ZeroFillPacer {
 }
 
 impl ZeroFillPauses {
-    /// Sleeps for `at_most` between two writes of zeros, or less if the [`ZeroFillPacer`] says to
-    /// hurry. Returns false without sleeping once the pacer is dropped, which means that the log
-    /// needs the segment.
+    /// Pauses between two writes of zeros to the next log segment, for `at_most` or until the
+    /// [`ZeroFillPacer`] cuts the pause short. Once the log needs the segment, it drops the pacer.
+    /// From then on, this returns false at once.
     pub(super) fn wait(&self, at_most: Duration) -> bool {
         self.0.recv_timeout(at_most) != Err(RecvTimeoutError::Disconnected)
     }

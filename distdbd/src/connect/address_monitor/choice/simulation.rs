@@ -228,8 +228,8 @@ impl SimulatedNetwork {
         test
     }
 
-    /// Models routing: the source is the member's first address in the target's network, or else
-    /// its public one.
+    /// Returns what the simulated member `at` knows about its own addresses and routes. It reaches
+    /// a target from its first address in the target's network, or else from its public address.
     fn local_network(&self, at: usize) -> LocalNetwork {
         let member = &self.members[at];
         let mut targets = member.seeds.clone();
@@ -277,9 +277,9 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Simulates one round of address checks on each running member. Before the round, the network
-    /// changes with probability `chance`. Before each test of an address, it changes with a quarter
-    /// of that probability.
+    /// Lets each running member check its advertised address once. `chance` is the probability of a
+    /// random network change before this round. During the round, a change precedes each address
+    /// test with probability `chance / 4`.
     fn play_round(&mut self, chance: f64) {
         self.now = self.now + ROUND;
         if self.rng.random_bool(chance) {
@@ -359,9 +359,9 @@ impl SimulatedNetwork {
         let members: Vec<_> = self.peers(usize::MAX).collect();
         let returns = self.members.iter().map(|member| member.returns).max().unwrap_or(0);
         let wait = RETURN_WAIT_MAX.min(RETURN_WAIT_MIN * 2_u32.pow(returns + 1));
-        // Allow twice the time for one change of address. A member without seeds ranks its
-        // addresses by the routes to the other members, so it may change again after they have
-        // changed.
+        // Give each member time for two changes of address. A member without `--join` prefers the
+        // address from which it reaches the others. So it may have to switch again after they have
+        // switched.
         let deadline = self.now + (wait + GRACE_TIME + RETURN_TEST_PAUSE + ROUND * 10) * 2;
         while let Some(at) = members.iter().find(|at| !self.is_settled(**at)) {
             assert!(self.now < deadline, "{at} stays at {}", self.members[*at].advertised);
