@@ -58,8 +58,8 @@ use crate::peers::{
 };
 use crate::process::{SystemdNotifier, watchdog};
 
-/// The most inputs in one round of the event loop: enough to share the cost of a commit, but not so
-/// many that clients wait long.
+/// The most client and peer inputs that one iteration of the event loop handles. A large batch
+/// shares the cost of one disk write, but makes its first clients wait longer.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
 /// One iteration of the event loop stops taking inputs once their total size exceeds this limit.
@@ -68,16 +68,17 @@ const BATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX);
 
-/// How long one round of the event loop may take inputs. A single input, such as a list or a
-/// thousand entries, can take milliseconds.
+/// One iteration of the event loop stops taking further inputs after this time. A single input can
+/// take milliseconds, for example a `list` request, or a message with a thousand log entries.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// The most times that one round of the event loop yields to the tasks that read sockets, to
-/// collect more inputs for its commit.
+/// When no input is waiting, the event loop yields to the tasks that read sockets, so that more
+/// inputs can share its next disk write. It does so at most this many times per iteration.
 const YIELDS_MAX: u32 = 3;
 
-/// The most client connections whose lagging watches are sent past changes in one iteration of the
-/// event loop. The limit is low, because each connection may get a message of the maximum size.
+/// A watch that has fallen behind catches up from the stored history. One iteration of the event
+/// loop serves such watches on at most this many client connections. The limit is low, because each
+/// connection may get a message of the maximum size.
 const CATCH_UP_CONNECTIONS_MAX: usize = 4;
 
 /// The state of the event loop: the core, and its connections to the disk, clients and peers.
@@ -89,50 +90,53 @@ pub(crate) struct Driver {
     /// When the disk was last checked and found full; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
-    /// Whether this node's removal from the cluster may be due to `distdbd recover` having run on
-    /// another node.
+    /// Set when a peer reports that this node was removed from the cluster, and the cause may be
+    /// `distdbd recover` on another node. The warning at exit then says how to undo a recovery.
     pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,
     pub(crate) written: mpsc::Receiver<SnapshotWriteResult>,
-    /// The core's long-running jobs, each on a blocking thread.
+    /// Computations that are too long for the event loop. Each runs on a blocking thread.
     pub(crate) jobs: JoinSet<()>,
     /// The instant that is time zero for the core.
     pub(crate) origin: Instant,
     pub(crate) clients: ConnectedClients,
-    /// An empty vector whose allocation is reused for the answers to clients. With thousands of
-    /// watch events, growing a new vector each time would take a tenth of the time spent on them.
+    /// An empty vector that each iteration of the event loop reuses for its answers to clients.
+    /// With thousands of watch events, growing a new vector each time would take a tenth of the
+    /// processing time.
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: BackupStreams,
     pub(crate) pending_explains: PendingExplainRequests,
     pub(crate) audit_log: audit_log::AuditLog,
     pub(crate) login_throttle: login_throttle::LoginThrottle,
-    /// The id of the last client connection whose lagging watches were sent past changes.
-    /// Connections are served round-robin, starting after this id.
+    /// The round-robin cursor for watches that have fallen behind: the id of the client connection
+    /// that was last sent the changes that it had missed.
     pub(crate) fed: u64,
-    /// Whether the event loop yields before its next iteration, so that other tasks can read their
-    /// sockets. Set when an iteration has hit its time or size limit, or has handled a request that
-    /// counts against its user's fair share of the loop's time.
+    /// Whether the event loop must yield before its next iteration, so that other tasks can read
+    /// their sockets. Set in two cases: an iteration has hit its time or size limit, or it has
+    /// handled a request that counts against its user's allowance of work per iteration.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,
-    /// A sender for `client_inputs`, through which background tasks return their answers.
+    /// Background tasks use this to send their answers to client requests back to the event loop.
+    /// It is the sending end of `client_inputs`.
     pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: PeerLinks,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// The nodes that have asked to join and await the core's answer, oldest first.
     pub(crate) newcomers: VecDeque<JoinReplySender>,
-    /// The secret generated for each unanswered request to invite a member or an agent. The reply
-    /// puts the secret into the join token.
+    /// The random secret of each pending request to invite a member or an agent. It is kept here
+    /// until the reply, which gives it to the client as part of the join token.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
-    /// Passes `init` requests to the discovery task, which runs if an empty node would join with a
-    /// cluster secret.
+    /// Passes `init` requests to the discovery task, which finds or creates this node's cluster.
+    /// `None` unless the node is set up to join with `--secret-file`, and has no join token.
     pub(crate) discovery: Option<mpsc::Sender<PendingClusterInit>>,
-    /// Notified when the backlog of a link has shrunk, so that held writes may proceed.
+    /// Notified when the send queue of a peer link has shrunk. Client writes that backpressure has
+    /// delayed may then be able to proceed.
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<PeerLinkClusterView>,
-    /// Whether the handshake data in `view` is out of date. A change to this node's identity is
-    /// published there only once it is on the disk.
+    /// Whether the handshake message in `view`, with which this node introduces itself to peers, is
+    /// out of date. A change to that message is published only once it is durable on disk.
     pub(crate) is_view_behind: bool,
     pub(crate) registry: watch::Sender<AgentRegistry>,
     pub(crate) faults: FaultInjector,
@@ -159,8 +163,8 @@ impl Driver {
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
         }
-        // Wait until the disk has recorded that the node has started again. No peer may hear from
-        // this process before that.
+        // Wait until this start of the node is recorded on disk. No peer may hear from this process
+        // before then.
         self.commit_and_wait(effects)?;
         self.report();
         self.storage.disk_mut().wait();
@@ -208,7 +212,8 @@ impl Driver {
             self.await_drain(&mut effects);
             self.refuse_timed_out(&mut effects);
             self.catch_up_watches(&mut effects);
-            // Under load the timer never gets to fire, so check the core's deadline in each round.
+            // Under load, an input is always ready before the timer can fire. So check in every
+            // iteration whether the node's next deadline has passed.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
                 self.send_wall_clock(&mut effects);
@@ -240,8 +245,9 @@ impl Driver {
         self.node.step(self.now(), Input::Wall(unix_ms), effects);
     }
 
-    /// Sends missed changes to the watches that are catching up. Their connections are served
-    /// round-robin, and those with too much unread are skipped.
+    /// Lets watches that have fallen behind catch up, by sending them changes that they have
+    /// missed. Serves their connections round-robin, and skips clients that have too much unread
+    /// output.
     fn catch_up_watches(&mut self, effects: &mut Effects<Node>) {
         let (before, behind): (Vec<u64>, Vec<u64>) =
             self.node.catching_up().partition(|connection| *connection <= self.fed);
@@ -376,9 +382,11 @@ impl Driver {
         link: PeerLink,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        // If the peer is already connected, drop the new link: it may come from another process
-        // with a copy of the peer's key. If the existing link is dead, it is closed within an
-        // election timeout, and the peer dials again. A fenced node accepts no links.
+        // Drop the new link if the peer is already connected: another process with a copy of the
+        // peer's key may have opened it. If the old link is in fact dead, it times out within an
+        // election timeout, and the peer dials again.
+        //
+        // Also drop the link if this node has fenced itself (stopped acting as a member).
         if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
             self.node.step(now, Input::Knocked(hello.node), effects);
             return Ok(());

@@ -7,7 +7,8 @@ use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::fault::{ActiveFault, Direction, Fault, FaultKind, Faults as FaultsReply};
 
-/// The active faults, shared by the tasks of all links and the driver.
+/// The network, disk and clock faults that were injected for testing. The event loop and the tasks
+/// of all peer links share them. `active` is `None` without `--enable-faults`.
 #[derive(Debug, Clone)]
 pub(crate) struct FaultInjector {
     active: Option<Arc<Mutex<InjectedFaults>>>,
@@ -55,14 +56,14 @@ impl BandwidthLimit {
     }
 }
 
-/// Whether this node receives or sends a frame.
+/// The direction of a frame on a peer link, as seen from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FrameDirection {
     In,
     Out,
 }
 
-/// The effect of the injected faults on one frame.
+/// What fault injection does to one frame on a peer link: drop, duplicate or delay it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameFaultOutcome {
     /// How many times the frame is delivered; 0 if it is dropped.
@@ -83,7 +84,7 @@ impl FaultInjector {
         self.active.is_some()
     }
 
-    /// Whether any link has a fault, so that each frame must be checked.
+    /// Whether a fault is injected on any peer link. If not, frames need not be checked for faults.
     pub(crate) fn are_active(&self) -> bool {
         self.with_active(|active| !active.rules.is_empty()).unwrap_or(false)
     }

@@ -37,9 +37,9 @@ use crate::join::seeds::JoinSeeds;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, member_survey};
 
-/// The bounds of the pause before a join request is repeated. The pause grows with the time waited:
-/// nodes are admitted one at a time, each request costs a handshake, and hundreds of nodes may
-/// start together.
+/// The shortest and the longest pause before a join request is retried. Within these bounds, the
+/// pause grows with the time already waited. Hundreds of nodes may start together and are admitted
+/// one at a time, and each retry costs a handshake.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -47,32 +47,33 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// several disk syncs that an admission takes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long each side of a join waits for a decision to be saved, which takes up to two disk syncs.
-/// The member saves it before sending it, and the new node before using it.
+/// How long a joining node or a member waits for the decision on a join request to reach the disk.
+/// That takes up to two fsyncs. The member saves the decision before sending it, and the joining
+/// node saves it before acting on it.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes for the member list [`WireJoinResponse::others`]. The other half of the frame's
-/// size limit is left for the rest of the response.
+/// The most bytes that the member list [`WireJoinResponse::others`] may take in the response to a
+/// join request. This leaves half of the frame for the rest of the response.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
-/// The wire form of an [`Application`] to join. Its hello also carries the optional fields of a
-/// [`Greeting`].
+/// A request to join the cluster, as sent on the wire. It is an [`Application`] whose handshake
+/// message is extended by the optional fields of a [`Greeting`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireJoinRequest {
     pub(super) hello: Greeting,
     pub(super) claim: Option<Claim>,
 }
 
-/// The wire form of the answer to a join request. Daemons of version 0.2.0 ignore `others`.
+/// The response to a join request, as sent on the wire. Version 0.2.0 ignores its field `others`.
 #[derive(Serialize, Deserialize)]
 struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
-    /// If the new node is accepted: other members of the cluster, in case the accepting member
-    /// fails before it has sent the full member list.
+    /// If the join is accepted: some other members of the cluster, with their keys. The new node
+    /// needs them if the accepting member fails before it has sent the full member list.
     ///
-    /// The new node needs their keys to trust them. A proof for the join token is not enough,
-    /// because a removed member can still compute one.
+    /// The new node needs the keys to trust those members. It can't rely on their proofs for the
+    /// join token, because a removed member can still compute such a proof.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
@@ -87,12 +88,11 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
     fitting.cloned().collect()
 }
 
-/// Sends a join request to each address that `seed` resolves to, until this node has joined. Some
-/// addresses may be useless: they may lead to this node itself, to a node without a cluster, or to
-/// another cluster.
+/// Sends a join request to each address that `seed` resolves to, until this node has joined. It
+/// tries several, because an address may lead to this node itself, to a node without a cluster, or
+/// to another cluster.
 ///
-/// If this node is already a member, it tries only one address, and skips those of connected
-/// members.
+/// A node that is already a member tries only one address, and skips those of connected members.
 pub(super) async fn request_any(
     seed: &str,
     seeds: &JoinSeeds,
@@ -117,9 +117,11 @@ pub(super) async fn request_any(
     outcomes.into_iter().max_by_key(relevance).unwrap_or(Ok(()))
 }
 
-/// Removes the first address that accepts a connection from `untried`, and returns it. Fails if
-/// that address leads to this node itself. If none accepts, empties the list and fails. A single
-/// address is returned untested.
+/// Finds the first address in `untried` that accepts a connection, removes it from the list, and
+/// returns it. If the list has only one address, returns that without connecting.
+///
+/// Fails if the address turns out to be this node's own. Also fails if no address accepts, and then
+/// empties the list.
 async fn take_reachable(
     untried: &mut Vec<SocketAddr>,
     ours: &PeerLinkClusterView,
@@ -130,9 +132,9 @@ async fn take_reachable(
     }
     let stream = address::race(all.clone()).await?;
     let reached = stream.peer_addr()?;
-    // Put the other addresses back for later attempts. Exception: after connecting to a wildcard
-    // address such as 0.0.0.0, `reached` is not in the list. Put none back then, or the wildcard
-    // would be tried for ever.
+    // Put all addresses except `reached` back into `untried`. But if a wildcard such as 0.0.0.0 has
+    // answered, `reached` matches no entry, so the wildcard would be put back and tried for ever.
+    // In that case, put none back.
     untried.extend(all.iter().filter(|address| **address != reached && all.contains(&reached)));
     let is_itself = TlsChannel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
     if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
@@ -156,8 +158,8 @@ fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
     }
 }
 
-/// Repeats the join request at `address` until there is a decision, and passes that to the core.
-/// Concurrent calls run one after the other.
+/// Asks the member at `address` to let this node join, and retries while the answer is "wait".
+/// Passes the decision to the event loop. Concurrent calls run one after the other.
 pub(super) async fn request(
     address: &str,
     seeds: &JoinSeeds,
@@ -200,8 +202,9 @@ pub(super) async fn request(
     Err(HandshakeError::Undecided)
 }
 
-/// Turns an accepted join request into one `Welcome` from the accepting member, and one from each
-/// of `others`. The core learns of a member by receiving its `Welcome`.
+/// Expands the acceptance of a join request into one `Welcome` per member: the accepting member,
+/// and each of `others`. The joining node learns of one member from each `Welcome`. Any other
+/// response is returned unchanged.
 fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     let Reception::Welcome(welcome) = reception else { return vec![reception] };
     let Welcome { cluster, mode, host } = *welcome;
@@ -210,17 +213,18 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
 }
 
 /// Fails if the node at `address` is a former member that `distdbd recover` has dropped from this
-/// node's cluster. That node would still accept a join request, and the two would mix their
-/// diverged logs.
+/// node's cluster. Such a node would still accept a join request, although the two nodes' logs have
+/// diverged and must not be mixed.
 ///
-/// Only a node that the operator has named with `--join ID.KEY@HOST:PORT` is checked.
+/// Only nodes that the operator has named with `--join ID.KEY@HOST:PORT` are checked.
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,
     ours: &PeerLinkClusterView,
 ) -> Result<(), HandshakeError> {
-    // Each `distdbd recover` starts a new generation of the cluster. In the first generation no
-    // recovery has dropped any node, so there is nothing to check.
+    // Skip the check if `distdbd recover` has never run on this cluster, since then no node was
+    // dropped. Each recovery starts a new "generation", so this is the case in the first
+    // generation.
     let generation =
         ours.generation.filter(|generation| generation.has_left_behind(Generation::default()));
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
@@ -245,9 +249,10 @@ async fn check_introduction(
     }
 }
 
-/// Sends one join request, and returns the answer and the other members that it lists. An answer
-/// that admits or removes this node is believed only if the responder has a known key, or proves
-/// that it knows the hash of the join token's secret.
+/// Sends one join request. Returns the response, and the other members that it lists.
+///
+/// A response that admits or removes this node must be authenticated. The responder must have a
+/// known key, or prove that it knows the hash of the join token's secret.
 async fn request_once(
     address: &str,
     seeds: &JoinSeeds,
@@ -255,8 +260,9 @@ async fn request_once(
 ) -> Result<(Reception, Vec<Member>), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
-    // If this node is already a member, it requires the responder to have a known key. A proof of
-    // the join token is not enough, because a removed member can still give one.
+    // A node that is already a member talks only to a responder whose key it trusts. It can't rely
+    // on the responder's proof for the join token, because a removed member can still compute that
+    // proof.
     let is_known = seeds.trust(channel.peer, ours);
     if ours.hello.cluster.is_some() && !is_known {
         return Err(HandshakeError::Another);
@@ -288,15 +294,15 @@ async fn request_once(
     if is_believed { Ok((reception, others)) } else { Err(HandshakeError::Unproven) }
 }
 
-/// Handles a join request: checks its proof, lets the core decide, and sends the decision.
+/// The member's side of a join request. Checks the joining node's proof that it has a join token,
+/// gets the decision from the event loop, and sends it back.
 pub(super) async fn receive(
     mut channel: TlsChannel,
     Application { hello, claim }: Application,
     ours: &PeerLinkClusterView,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    // Refuse the join request at once, without involving the core, unless it names this node's
-    // cluster.
+    // Refuse at once unless the join request is for this node's cluster.
     match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|claim| claim.cluster))) {
         (None, _) => return channel.refuse(HelloError::NoCluster).await,
         (_, None) => return channel.refuse(HelloError::Stranger).await,

@@ -88,14 +88,16 @@ use crate::process::{DaemonError, SystemdNotifier};
 use crate::startup::recover::RecoverArgs;
 use crate::startup::{OpenedDataDir, check_config, restore};
 
-/// mimalloc returns memory to the system after clients have disconnected, which can stall the disk
-/// of a virtual machine. `MIMALLOC_PURGE_DELAY=-1` avoids the stall. It is not the default, because
-/// the daemon would then keep all memory that it has ever used.
+/// The daemon's allocator. After clients have disconnected, mimalloc returns their memory to the
+/// system. In a virtual machine, that can stall disk I/O. An operator can avoid the stall with
+/// `MIMALLOC_PURGE_DELAY=-1`. That is not the default, because the daemon would then never return
+/// any memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Agents never use huge pages: even pages of 2 MiB add 8 MiB to an idle agent's heap.
+    // Turn off huge pages where they waste memory: if the kernel's are very large, and always in an
+    // agent. Even pages of 2 MiB add 8 MiB to an idle agent's heap.
     if agent::is_requested() || huge_pages::are_oversized() {
         huge_pages::turn_off();
     }
@@ -271,8 +273,9 @@ impl PeerPort {
     }
 }
 
-/// If `--listen` has port 0, tries to bind the port that the node had before its restart. Its peers
-/// know that port, so they find the node even if all of them have restarted at the same time.
+/// If `--listen` has port 0 (any port), tries to bind the port that the node had before its
+/// restart. Its peers know only that port. If all nodes restarted at once on new ports, they could
+/// not find each other.
 async fn bind_previous_port(args: &DaemonArgs, identity: Option<&Identity>) -> Option<TcpListener> {
     let host = args.listen.strip_suffix(":0")?;
     let known = identity?.broadcast.members.named(&args.node)?;
@@ -405,9 +408,9 @@ async fn drive(
     dialler: PeerDialler,
     signals: ShutdownSignals,
 ) -> Result<(), DaemonError> {
-    // Spawn the driver instead of awaiting it directly. A spawned task runs after the connection
-    // tasks that have input, so their requests share one commit. Tokio does not give that order to
-    // the future in `block_on`.
+    // Spawn the event loop (`driver`) instead of awaiting it here. Tokio runs a spawned task after
+    // the connection tasks that have input, so the loop gets their requests as one batch, with one
+    // disk write. The future in `block_on` is not scheduled in that order.
     let ended = tokio::select! {
         ended = tokio::spawn(driver.run(signals)) => ended,
         Ok(Some(reason)) = tokio::spawn(dialler.run()) => {

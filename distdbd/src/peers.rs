@@ -64,15 +64,17 @@ use crate::peers::twin_detection::DuplicateNodeVerdict;
 use crate::peers::unknown_nodes::RecentUnknownDiallers;
 use crate::tls::NodeTlsIdentity;
 
-/// A placeholder for a link's serial number, which matches whichever link the peer has now. Inputs
-/// from a separate connection, such as a snapshot transfer, use it.
+/// A wildcard serial number that matches the peer's current link. Inputs carry the serial number of
+/// their link, so that those from an old link can be ignored. Inputs from a separate connection,
+/// such as a snapshot transfer, carry this wildcard.
 const ANY_LINK: u64 = 0;
 
-/// The capacity of the channel from links to the driver. While it is full, links are not read.
+/// The capacity of the channel that carries inputs from peers to the event loop. While it is full,
+/// the peers' sockets are not read.
 const INPUTS_MAX: usize = 64;
 
-/// Sends the answer to a node that has asked to join. A welcome comes with a list of further
-/// members.
+/// Carries the event loop's decision on a join request back to the task that answers it. If the
+/// node is accepted, the `Vec` lists other members of the cluster; otherwise it is empty.
 pub(crate) type JoinReplySender = oneshot::Sender<(Reception, Vec<Member>)>;
 
 /// An input to the driver from the tasks that communicate with other nodes.
@@ -84,24 +86,26 @@ pub(crate) enum PeerInput {
     Messages { from: NodeId, serial: u64, messages: LamportStampedMessages, bytes: usize },
     /// A large message or a snapshot is still arriving from the peer, which shows that it is alive.
     Receiving { from: NodeId, serial: u64 },
-    /// A peer has dialled this node although it has a link. Either the peer has lost that link, or
-    /// the caller is its twin: a second process with the same identity.
+    /// A process has dialled this node as the peer `from`, although that peer is already connected.
+    /// Either the peer has lost its old connection, or a second process runs with its identity. The
+    /// event loop sends its verdict through `answer`.
     Knocked {
         from: NodeId,
         process: Option<DaemonIncarnationId>,
         answer: oneshot::Sender<DuplicateNodeVerdict>,
     },
-    /// A member has proven that this node has a twin: a second process with the same identity.
+    /// A member has proven that another process runs with this node's identity. This node must stop
+    /// acting as a member.
     Excluded,
     /// A peer's connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster. The driver sends its decision through `answer`.
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
-    /// A member's answer to this node's join request. An acceptance comes with one `Welcome` for
-    /// each member that it lists, and all of them are saved together.
+    /// A member has answered this node's join request. If it accepted, there is one `Welcome` for
+    /// each member named in the answer. They come as one input, so that they are saved together.
     Receptions(Vec<Reception>),
-    /// The discovery task of a node with `--secret-file` asks the core for an action, such as
-    /// creating a cluster, or proposing the secret to the cluster.
+    /// A request from the task that finds or creates the cluster of a node with `--secret-file`.
+    /// For example, it asks the node to create a cluster, or to propose its secret to the cluster.
     Forming(Step),
     /// The member that was dialled at `address` says that this node was removed.
     Removed { address: String, may_be_recovery: bool },
@@ -112,16 +116,17 @@ pub(crate) enum PeerInput {
     Queried(oneshot::Sender<Report>),
     /// The survey of the other members for an `explain` request has ended.
     Surveyed(Box<SurveyedExplainRequest>),
-    /// An agent should be enrolled, or its enrolment renewed.
+    /// A request to register a new agent (a daemon that relays clients, but stores no data), or to
+    /// renew an agent's registration.
     Enrol(Box<AgentEnrolRequest>),
-    /// A link to an agent has opened or closed. `index` is that of the log entry that enrolled the
-    /// agent.
+    /// The connection to an agent has opened or closed. `index` identifies the agent: it is the
+    /// index of the Raft log entry that registered the agent.
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at the address of this member.
     PortClosed(NodeId),
     /// Address detection has chosen this address for the node to advertise to its peers.
     OwnAddress(String),
-    /// A new key of this node is on the disk.
+    /// This node's next TLS key, for key rotation, has been generated and stored on disk.
     KeyMade(PublicKey),
     /// This node has dialled the joining node `node`, to check that its advertised address is
     /// reachable.
@@ -143,8 +148,8 @@ pub(crate) struct LamportStampedMessages {
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
     pub(crate) pulse: Option<Pulse>,
-    /// For a large batch, a permit of the semaphore that limits how many large batches are queued
-    /// for the driver.
+    /// Only a few large batches may be queued for the event loop at a time. A large batch holds
+    /// this permit until it is dropped; for other batches it is `None`.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -186,25 +191,25 @@ pub(crate) struct PeerLinkClusterView {
     pub(crate) hello: Hello,
     /// The other members, with which this node should have links.
     pub(crate) members: Arc<BTreeMap<NodeId, PeerLinkMemberView>>,
-    /// For each current or former member, its keys or that it was removed. Unknown nodes are not
-    /// listed.
+    /// The nodes that this node knows: each current member with its public keys, and each former
+    /// member, marked as removed.
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
     limits: StorageLimits,
     pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
-    /// Whether this node is in its first run and not ready yet, and so counts as still joining its
-    /// cluster.
+    /// Whether this node is still joining its cluster: this is its first run, and it is not ready
+    /// to serve yet.
     pub(crate) is_new: bool,
 }
 
-/// What the tasks of links need to know about another member.
+/// Another member of the cluster, as seen by the tasks that connect to peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerLinkMemberView {
     pub(crate) name: NodeName,
     pub(crate) address: String,
-    /// The address that the member advertised when its link began; `None` if it is not connected.
+    /// The address that the member advertised when it connected; `None` if it is not connected.
     pub(crate) linked_at: Option<String>,
     /// The random id of the member's process. `None` if the member is not connected, or is older
     /// than 0.4.0.
@@ -219,7 +224,8 @@ impl PeerLinkMemberView {
 }
 
 impl PeerLinkClusterView {
-    /// The view of a node that has no links.
+    /// Builds the copy of `node`'s state that connections to peers need, for a node that is not
+    /// connected to any peer yet.
     pub(crate) fn of(node: &Node, key: &NodeTlsIdentity) -> Self {
         Self::with_links(node, key, &BTreeMap::new())
     }
@@ -280,8 +286,8 @@ impl PeerLinkClusterView {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
-    /// Whether this node does not know the sender of the handshake message `theirs`, and has no
-    /// other reason to refuse it.
+    /// Whether the only obstacle to accepting the handshake message `theirs` is that this node does
+    /// not know its sender.
     pub(crate) fn is_unheard_of(&self, theirs: &Hello) -> bool {
         !self.relations.contains_key(&theirs.node)
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
@@ -292,9 +298,9 @@ impl PeerLinkClusterView {
         let Greeting { hello: theirs, process, .. } = greeting;
         let relation = self.relations.get(&theirs.node).copied();
         self.hello.check(theirs, relation.unwrap_or(Relation::Stranger))?;
-        // If a connected member announces a different address, the handshake must come from the
-        // process that is already connected. Any other process is a clone of the member, and is
-        // refused.
+        // Refuse a clone of a connected member. A handshake counts as a clone's if it announces
+        // another address than the existing link did, and does not carry the connected process's
+        // id.
         let is_other = self.members.get(&theirs.node).is_some_and(|member| {
             member.linked_at.as_ref().is_some_and(|address| *address != theirs.address)
                 && (process.is_none() || member.process != *process)
@@ -303,7 +309,8 @@ impl PeerLinkClusterView {
     }
 }
 
-/// The member that the sender of a hello claims to be.
+/// Builds a `Member` from what the sender of a handshake message claims about itself. Nothing is
+/// verified.
 pub(crate) fn member_of(hello: &Hello) -> Member {
     let Hello { node: id, name, address, epoch, keys, .. } = hello.clone();
     Member { id, name, address, epoch, keys }
@@ -368,9 +375,10 @@ pub(crate) struct SharedPeerState {
     pub(crate) lacks_space: Arc<AtomicBool>,
     /// Limits how many addresses of other nodes are checked at the same time.
     pub(crate) probes: Arc<Semaphore>,
-    /// Limits how many large batches of messages wait for the driver.
+    /// Limits how many large batches of received peer messages are queued for the event loop.
     pub(crate) long_frames: Arc<Semaphore>,
-    /// Notified when the backlog of a link has shrunk.
+    /// Notified when the send queue of a peer link has shrunk, so that the event loop can retry
+    /// client writes that backpressure has delayed.
     pub(crate) drained: Arc<Notify>,
     pub(crate) writers: TaskTracker,
 }
@@ -426,7 +434,8 @@ impl SharedPeerState {
         self.view.borrow().key.clone()
     }
 
-    /// A receiver that is notified when the view changes.
+    /// Returns a receiver that is notified whenever the event loop publishes a change of the node's
+    /// state, such as its membership or its leader.
     pub(crate) fn views(&self) -> watch::Receiver<PeerLinkClusterView> {
         self.view.clone()
     }
@@ -441,7 +450,7 @@ pub(crate) struct PeerLinks {
     frame: Vec<u8>,
     /// A reused buffer for the frame with the node's Lamport clock.
     stamp: Vec<u8>,
-    /// The peers whose links had a backlog when messages were last sent.
+    /// The peers whose send queues were not empty after the last call to `send`.
     busy: Vec<NodeId>,
 }
 
@@ -484,7 +493,8 @@ impl PeerLinks {
         }
     }
 
-    /// Whether `serial` is the current link of `peer`, and not an earlier one.
+    /// Whether `serial` is the serial number of the current connection to `peer`, and not of an
+    /// earlier one. The wildcard `ANY_LINK` matches any current connection.
     pub(crate) fn is_current(&self, peer: NodeId, serial: u64) -> bool {
         self.links.get(&peer).is_some_and(|link| [link.serial, ANY_LINK].contains(&serial))
     }
@@ -494,8 +504,9 @@ impl PeerLinks {
         let _ = self.shared.dial.send(event);
     }
 
-    /// Sends `messages` with the node's Lamport clock. Each message is encoded only once. On an
-    /// idle link, short messages are combined into few writes.
+    /// Sends `messages` to their peers, together with the node's Lamport clock. A message for
+    /// several peers is encoded only once. If a peer's send queue is empty, short messages to it
+    /// are combined into few socket writes.
     pub(crate) fn send(&mut self, node: &Node, now: Time, messages: Vec<Envelope<Message>>) {
         let clock = node.clock();
         let backup = node.last_backup(now);
@@ -543,7 +554,8 @@ impl PeerLinks {
         self.links.entry(peer).and_modify(|link| link.pulses.hear(Instant::now(), pulse));
     }
 
-    /// Whether a process that has dialled as `peer` is a twin of the connected one.
+    /// Decides whether two processes run with the identity of `peer`: the one that is connected,
+    /// and `caller`, which has just dialled this node.
     pub(crate) fn judge(
         &mut self,
         peer: NodeId,
@@ -559,7 +571,8 @@ impl PeerLinks {
             })
     }
 
-    /// The limits in the greeting of `peer`; `None` if it is not connected, or announces none.
+    /// The storage limits (such as history size and quota) that `peer` announced in its handshake.
+    /// `None` if it is not connected, or announced none.
     pub(crate) fn limits_of(&self, peer: NodeId) -> Option<StorageLimits> {
         self.links.get(&peer)?.limits
     }
@@ -569,13 +582,14 @@ impl PeerLinks {
         self.links.get(&peer).map(PeerLink::timing).unwrap_or_default()
     }
 
-    /// Whether any link had a backlog when messages were last sent. A backlog can't arise between
-    /// two sends.
+    /// Whether the send queue of any peer was not empty after the last call to `send`. Only `send`
+    /// fills the queues, so `false` means that all are still empty.
     pub(crate) fn have_backlog(&self) -> bool {
         !self.busy.is_empty()
     }
 
-    /// The size of the messages that wait in `lane` of the link to `peer`.
+    /// The bytes that are queued for sending to `peer` in `lane` (a class of messages with its own
+    /// queue). 0 if `peer` is not connected.
     pub(crate) fn bytes_for(&self, peer: NodeId, lane: MessageLane) -> usize {
         self.links.get(&peer).map_or(0, |link| link.bytes_in(lane))
     }

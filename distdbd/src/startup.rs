@@ -39,8 +39,8 @@ pub(crate) struct OpenedDataDir {
     pub(crate) keyring: Keyring,
 }
 
-/// After a restore or a recovery, the revision jumps to a value derived from the wall clock. This
-/// is the warning if the clock is unusable for that.
+/// A restore or a recovery derives the new revision from the wall clock, so that it exceeds all
+/// revisions used before. This warning is shown if the clock is too wrong for that.
 const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so revisions and \
     fencing tokens may be lower than after an earlier restore or recovery, or higher than after \
     the next one; check the clock, and reset any resource that checks tokens";
@@ -51,11 +51,11 @@ fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// Sleeps, and then returns the Unix time in microseconds, from which a restore or a recovery
-/// derives its new revision.
+/// Sleeps, and then returns the Unix time in microseconds. A restore or a recovery derives its new
+/// revision from that time, so a longer sleep gives a higher revision.
 ///
-/// The sleep lasts [`RESTORE_PAUSE`]. It is extended by a short time if that puts the new revision
-/// far enough above `reached`, the highest revision so far.
+/// The sleep lasts [`RESTORE_PAUSE`]. It is a little longer if that is needed to put the new
+/// revision well above `reached`, the highest revision so far.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {
@@ -82,8 +82,9 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
     )))
 }
 
-/// Warns if `--moved` is set although the directory holds no data, or is not a copy. Call this
-/// before opening the directory, because opening marks a copy as the original.
+/// Warns if `--moved`, which allows a start from a copied data directory, is set needlessly: the
+/// directory holds no data, or is not a copy. Call this before opening the directory. Once opened,
+/// a copy can no longer be told from an original.
 pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
     if !args.moved {
         return;
@@ -132,9 +133,9 @@ pub(crate) fn read(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    // A marker file keeps a node out of the cluster once it was found to duplicate another process.
-    // Remove the marker if the operator has passed `--moved`, or if the directory was emptied and
-    // so belongs to a new member.
+    // A node that was found to run twice, as two processes with one identity, gets a marker file
+    // that keeps it out of the cluster. Remove the marker if the operator has passed `--moved`.
+    // Also remove it if the node's data is gone, since it then starts as a new member.
     if (args.moved || found.identity.is_none()) && twin_mark::exists(path) {
         twin_mark::clear(path)?;
         tracing::warn!("this node is no longer marked as a twin; its twin must never run again");
@@ -181,7 +182,8 @@ pub(crate) fn open(
     Ok(OpenedDataDir { storage, found, keyring })
 }
 
-/// Logs the limits that depend on the machine, in bytes.
+/// Logs the memory limit, the history size and the storage quota, in bytes. They depend on the
+/// machine's memory and disk size.
 pub(crate) fn log_limits(args: &DaemonArgs, disk_bytes: u64) {
     let Keeping { bytes: history, quota_bytes: quota, .. } = args.keeping().on(disk_bytes);
     tracing::info!(memory = memory::limit_bytes(), history, quota, "limits");

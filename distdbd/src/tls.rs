@@ -25,8 +25,8 @@ use rustls::{
 /// The DER prefix of a 32-byte Ed25519 public key on the wire (RFC 8410 §4).
 const PUBLIC_KEY_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// The DER prefix of a 32-byte private key in a key file: PKCS #8 version 1 (RFC 8410 §7). Our data
-/// format 3 has that version, whereas `ring` would generate version 2.
+/// The DER prefix of a 32-byte private key in a key file: PKCS #8 version 1 (RFC 8410 §7). `ring`
+/// would generate PKCS #8 version 2, but distdb's data format 3 uses version 1.
 const PRIVATE_KEY_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
@@ -170,8 +170,9 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Decrypts like [`Self::open`], and returns whether `sealed` ends exactly at the end of a TLS
-    /// record. rustls does not report that, so this checks whether the last byte yields plaintext.
+    /// Decrypts `sealed` into `plain`, like [`Self::open`]. Returns true if `sealed` ends exactly
+    /// at the end of a TLS record. rustls does not report that, so the last byte is fed separately:
+    /// if it yields plaintext, it has completed a record.
     pub(crate) fn open_part(&self, sealed: &[u8], plain: &mut BytesMut) -> io::Result<bool> {
         let (most, last) = sealed.split_at(sealed.len().saturating_sub(1));
         self.open(most, plain)?;
@@ -188,9 +189,9 @@ impl TlsSession {
         public_key(raw).ok()
     }
 
-    /// Returns the channel binding for proofs of an invitation. Only the two ends of this
-    /// connection can compute it (RFC 8446 §7.5), and it also depends on the key of the joining
-    /// node.
+    /// Returns a value that is unique to this TLS connection and to `newcomer`, the joining node's
+    /// key. Only the connection's two ends can compute it (RFC 8446 §7.5). Proofs of an invitation
+    /// include it, so that they can't be replayed on another connection.
     pub(crate) fn binding(&self, newcomer: PublicKey) -> io::Result<[u8; 32]> {
         let label = b"EXPERIMENTAL distdb invitation";
         let exported = self.lock().export_keying_material([0; 32], label, Some(&newcomer.0));

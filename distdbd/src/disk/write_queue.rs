@@ -26,22 +26,22 @@ use crate::disk::segments::preallocation::{
     self, PreallocatedSegment, SegmentGrowOutcome, SegmentPreallocation,
 };
 
-/// The data directory as the event loop uses it. Changes are queued for the log writer thread, so
-/// that the loop need not wait for the disk.
+/// The event loop's handle to the data directory. It queues file writes for the log writer thread,
+/// so that the event loop need not wait for the disk.
 pub(crate) struct BackgroundWriteDisk {
     path: PathBuf,
     sync: bool,
     jobs: Sender<LogWriterJob>,
     /// The changes that were not submitted to the log writer yet.
     changes: Vec<QueuedDiskOperation>,
-    /// The next segment file of the log, while a background thread preallocates it by writing
-    /// zeros.
+    /// The next WAL segment file, while a background thread preallocates it by writing zeros.
+    /// `None` if no preallocation is running.
     filling: Option<SegmentPreallocation>,
-    /// The next segment file of the log, once its disk space is reserved and until the first write
-    /// to it.
+    /// The next WAL segment file, preallocated and ready for use. The first write to that file
+    /// resets this to `None`.
     spare: Option<PreallocatedSegment>,
-    /// Whether `changes` already contains the fsync that makes the current size of the `spare`
-    /// segment file durable.
+    /// Whether an fsync is already queued that makes the current size of the preallocated WAL
+    /// segment (`spare`) durable. This avoids queueing a second one.
     is_growth_sync_queued: bool,
     /// Whether the last attempt to reserve disk space for a log segment has failed.
     has_reservation_failed: bool,
@@ -120,16 +120,16 @@ impl BackgroundWriteDisk {
         self.changes.push(Box::new(change));
     }
 
-    /// Passes the queued changes to the log writer thread. If `group` identifies a batch of log
-    /// records, the thread reports when that batch is durable.
+    /// Passes the queued file operations to the log writer thread. `group` identifies the batch of
+    /// WAL records among them, if there is one. The thread reports when that batch is durable.
     ///
     /// `delay` simulates a slow disk for fault injection. It is ignored without a `group`.
     pub(crate) fn submit(&mut self, group: Option<Group>, delay: Duration) {
         if group.is_some() || !self.changes.is_empty() {
             self.is_growth_sync_queued = false;
             let delay = group.map_or(Duration::ZERO, |_| delay);
-            // Sending fails only if the log writer thread has exited. The thread reports that
-            // failure itself.
+            // Ignore a send error. It means that the log writer thread has exited, and that thread
+            // reports its own failure.
             let _ = self.jobs.send(LogWriterJob {
                 changes: std::mem::take(&mut self.changes),
                 group,
@@ -149,9 +149,9 @@ impl BackgroundWriteDisk {
         let _ = ended.recv();
     }
 
-    /// Replaces the cached listing of the data directory, if the log writer thread has sent a new
-    /// one. If that listing shows that a needed file was deleted, truncated or replaced, returns
-    /// the file's name instead.
+    /// Picks up the new listing of the data directory, if the log writer thread has sent one. If
+    /// the listing shows that a needed file was deleted, truncated or replaced, returns that file's
+    /// name. Otherwise caches the listing, and returns `None`.
     pub(crate) fn take_listing(&mut self) -> Option<String> {
         let listing = match self.pending_listing.as_ref()?.try_recv() {
             Err(mpsc::TryRecvError::Empty) => return None,
@@ -174,8 +174,9 @@ impl BackgroundWriteDisk {
         self.pending_listing.is_none() && self.listed_at.elapsed() >= age
     }
 
-    /// Asks the log writer thread to list the data directory once it has applied the changes queued
-    /// so far. The thread also checks that the `needed` files are intact.
+    /// Asks the log writer thread to list the data directory, after the file operations queued so
+    /// far. The thread also checks that the `needed` files are intact, and the node's key file if
+    /// `needs_key` is set.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
         let (result_sender, pending_listing) = mpsc::channel();
         self.pending_listing = Some(pending_listing);
@@ -203,9 +204,9 @@ impl BackgroundWriteDisk {
         length: usize,
         bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) {
-        // If this is the first write to the preallocated segment, close the handle that
-        // preallocated it. An open handle would keep the disk space in use after the file is
-        // deleted.
+        // On the first write to the preallocated segment, close the file handle in `spare`. Left
+        // open, it would keep the disk space in use after the segment is deleted. If the file still
+        // has to grow, queue that ahead of the write.
         let spare = self.spare.take_if(|spare| spare.name == file);
         self.changes.extend(spare.and_then(PreallocatedSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
@@ -217,8 +218,9 @@ impl BackgroundWriteDisk {
 
     /// Makes `file` the next segment of the log, and reserves at least `bytes` for it.
     fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
-        // Normally, a slow allocation is assumed to succeed after a short wait. If the last one has
-        // failed, the disk may still be full, so wait for the result without a limit.
+        // Choose how long to wait for the disk space to be allocated. Normally wait only briefly,
+        // and then assume success. But if the last allocation failed, the disk may still be full,
+        // so wait until the result is known.
         let timeout =
             if self.has_reservation_failed { Duration::MAX } else { preallocation::WAIT_MAX };
         if let Some(filling) = self.filling.take_if(|filling| filling.name == file) {
@@ -232,8 +234,9 @@ impl BackgroundWriteDisk {
             self.add_spare(filling.take(timeout)?);
             return Ok(());
         };
-        // A failed attempt to grow the file makes it longer for a moment. The check for truncated
-        // files may have seen that length, so reset the expected length after a failure.
+        // If growing the file fails, tell the log writer thread the file's length again. The file
+        // was longer for a moment during the attempt. If the thread saw that length, it would take
+        // the file for truncated.
         match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
             SegmentGrowOutcome::Unchanged => return Ok(()),
             SegmentGrowOutcome::Done => {}

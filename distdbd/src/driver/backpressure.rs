@@ -19,16 +19,16 @@ use crate::control::ClientInput;
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::backlog::MessageLane;
 
-/// Backpressure limit: new broadcast writes, or writes to forward to the leader, wait while a peer
-/// link has more than this many bytes of that kind queued. Delaying clients is better than making
-/// the peer lose writes.
+/// The backpressure limit for the send queue of a peer link. It applies separately to
+/// broadcast-mode writes and to writes forwarded to the leader. Above it, new client writes of that
+/// kind wait, which is better than making the peer lose writes.
 ///
 /// A peer that reads nothing is disconnected after an election timeout.
 const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Backpressure limit: a large write waits to be forwarded while more than this many forwarded
-/// bytes are queued for the leader. The limit is low, because reads and lease renewals have to wait
-/// behind the queued writes.
+/// The backpressure limit for forwarding large writes to the leader. A large write waits while more
+/// than this many bytes of requests are queued for the leader. The limit is low, because reads and
+/// lease renewals wait in the same queue.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
 /// A write to be forwarded to the leader counts as large if it takes more memory than this. Large
@@ -39,11 +39,12 @@ const SHORT_BYTES_MAX: usize = 4 * 1024;
 /// same default timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a client input that is delayed by backpressure waits for: usually, for one kind of queued
-/// writes on the peer links to shrink.
+/// The send queue that must shrink before a client request may proceed: that of broadcast-mode
+/// writes, or that of writes forwarded to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackpressureGate {
-    /// The input waits for no peer link, only for earlier inputs from the same client connection.
+    /// No peer's send queue delays this client input. It only waits for earlier inputs from the
+    /// same client connection.
     Open,
     Broadcast,
     Forward,
@@ -100,12 +101,12 @@ impl HeldClientInputs {
         Some(input)
     }
 
-    /// When the next held request times out.
+    /// The earliest timeout among the client requests that backpressure delays.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Removes and returns a held request that has timed out, if there is one.
+    /// Removes and returns one client request that has timed out while backpressure delayed it.
     fn take_timed_out(&mut self, now: Instant) -> Option<ClientInput> {
         self.deadline().filter(|deadline| *deadline <= now)?;
         let (_, late) = self.deadlines.pop_first()?;
@@ -135,7 +136,7 @@ fn deadline_of(input: &ClientInput) -> Option<(Instant, RequestId)> {
 }
 
 impl Driver {
-    /// Refuses the held requests that have timed out.
+    /// Refuses the client requests that have timed out while backpressure delayed them.
     pub(super) fn refuse_timed_out(&mut self, effects: &mut Effects<Node>) {
         while !self.held.is_empty()
             && let Some(input) = self.held.take_timed_out(Instant::now())
@@ -149,7 +150,7 @@ impl Driver {
         }
     }
 
-    /// Refuses all held requests, because the node is stopping.
+    /// Refuses all client requests that backpressure still delays, because the node is stopping.
     pub(super) fn refuse_held(&mut self, effects: &mut Effects<Node>) {
         for (_, input) in std::mem::take(&mut self.held).inputs.into_values().flatten() {
             self.refuse(input, shutdown::refusal(), effects);
@@ -165,7 +166,8 @@ impl Driver {
         }
     }
 
-    /// Returns the next client input that may proceed, taking held ones first.
+    /// Returns the next client input that backpressure lets through. Inputs that were delayed
+    /// earlier come before new ones.
     pub(super) fn next_client_input(&mut self) -> Option<ClientInput> {
         if let Some(gate) = self.opened_gate() {
             return self.held.release(gate);
@@ -174,7 +176,8 @@ impl Driver {
         self.admit(input)
     }
 
-    /// Returns `input` if it may proceed. Otherwise holds it back, and returns `None`.
+    /// Applies backpressure to a new client input. Returns the input if it may be handled now.
+    /// Otherwise queues it for later, and returns `None`.
     pub(super) fn admit(&mut self, input: ClientInput) -> Option<ClientInput> {
         if self.held.is_empty() && !self.peers.have_backlog() {
             return Some(input);
@@ -197,7 +200,7 @@ impl Driver {
         None
     }
 
-    /// Whether any held input may proceed.
+    /// Whether any client input that backpressure has delayed may be handled now.
     pub(super) fn can_release(&self) -> bool {
         self.opened_gate().is_some()
     }
@@ -222,8 +225,9 @@ impl Driver {
             BackpressureGate::Broadcast => {
                 self.peers.most_bytes_in(MessageLane::Broadcast) <= QUEUED_BYTES_MAX
             }
-            // While a large write is waiting, apply its lower queue limit to small writes too.
-            // Otherwise they could keep the queue above that limit, and starve the large write.
+            // While a large write waits to be forwarded, small writes get the same low queue limit
+            // as large ones. With their usual high limit, they could keep the queue full enough to
+            // starve the large write.
             BackpressureGate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
             BackpressureGate::Forward | BackpressureGate::ForwardLong => {
                 forwarded() <= QUEUED_LONG_BYTES_MAX

@@ -58,7 +58,8 @@ impl Driver {
         host
     }
 
-    /// Logs when this node stalls, and when it has caught up again.
+    /// Logs once when this node stalls (can't store or apply Raft entries), and once when it has
+    /// caught up again.
     pub(super) fn log_progress(&mut self, own: NodeId) {
         let progress = self.node.raft().map(|raft| raft.progress_of(own));
         let is_logged = &mut self.housekeeping.is_stall_logged;
@@ -127,7 +128,8 @@ impl Driver {
         self.node.other_members().map(|member| of(member.id, &member.name)).collect()
     }
 
-    /// The problems that the daemon has found, as facts for `explain`; empty if all is well.
+    /// Returns the problems that `distdbctl explain` reports about this daemon, such as low memory,
+    /// a slow disk or a slow link. Empty if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
         let mut facts = Vec::from_iter(self.fencing.finding(&own));

@@ -26,16 +26,16 @@ use crate::{directories, disk};
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If a batch of answers has replies followed by at least this many watch notifications, the
-/// replies are flushed first. Writing clients can then continue while the node serves the watchers.
+/// If at least this many watch events follow the replies in a batch of answers, the replies are
+/// flushed first. The clients that wrote then need not wait until all watchers are served.
 const FANOUT_LINES_MIN: usize = 128;
 
 /// The vector of answers to clients is reused from one iteration of the event loop to the next,
 /// unless its capacity exceeds this many bytes.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most work that the core does in one step on the event loop's thread, counted in visited
-/// keys: about 5 ms. Longer work runs as a job on another thread.
+/// The most keys that one computation may visit on the event loop's thread: about 5 ms of work. A
+/// longer computation runs on another thread.
 const STEP_COST_MAX: u64 = 100_000;
 
 impl Driver {
@@ -56,13 +56,14 @@ impl Driver {
             self.jobs.spawn_blocking(|| job.run());
         }
         let has_changed = self.send_to_peers(&mut outbox)?;
-        // A busy node checks its free disk space more often. Count a node with a full disk as busy,
-        // so that writes resume soon after space is freed.
+        // Keep the node marked as busy while it writes, and also while its disk is full. A busy
+        // node checks its free disk space more often, so writes resume soon after space is freed.
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.housekeeping.on_work(Instant::now());
         }
-        // Start the disk write now, so that it overlaps with answering clients. But if the core has
-        // requested tasks, start those first: they may queue more changes for the same write.
+        // If there are new log records, start writing them now, so that the write overlaps with
+        // answering clients. Exception: if `outbox` has tasks, write only after starting those,
+        // because they may add file operations to the same write.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
         if begins_early {
             self.begin_writing(group);
@@ -84,7 +85,7 @@ impl Driver {
         self.storage.disk_mut().submit(group, self.faults.disk_delay());
     }
 
-    /// Commits, and blocks until all records are durable.
+    /// Carries out `effects`, and blocks until all new log records are durable on disk.
     pub(super) fn commit_and_wait(&mut self, effects: Effects<Node>) -> io::Result<()> {
         self.commit(effects)?;
         while self.node.is_syncing() {
@@ -139,8 +140,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Records the events in `outbox`, sends its messages, and closes the links that it names.
-    /// Returns whether the node's state must be published.
+    /// Logs and traces the events in `outbox`, sends its messages to peers, and closes the peer
+    /// links that it lists. Returns whether the caller must publish the node's new state to the
+    /// other tasks.
     fn send_to_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
         let events = take(&mut outbox.events);
         let messages = take(&mut outbox.messages);
@@ -148,8 +150,8 @@ impl Driver {
         // effect of an event that the trace lacks.
         let has_changed =
             watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
-        // Also publish the node's state while a request for an invitation is pending. A new node
-        // may use the join token at once, so the task that accepts peers must already know the
+        // While a client's request for a join token is pending, always publish the node's state.
+        // The token may be used at once, so by then the task that accepts peers must know its
         // invitation.
         let has_changed = has_changed || !self.secrets.is_empty();
         self.peers.send(&self.node, self.now(), messages);
@@ -197,8 +199,9 @@ impl Driver {
         }
     }
 
-    /// Builds the reply to an invitation or backup request, which the core can't do alone. Returns
-    /// `None` if the reply comes later, or the client has disconnected.
+    /// Builds the reply to a request for a join token or a backup, which the I/O-free core of the
+    /// node can't do alone. Returns `None` if the reply comes later, or the client has
+    /// disconnected.
     fn reply(&mut self, delegated: Delegated) -> Option<(RequestId, Answer)> {
         let Delegated { request, header, facts, .. } = delegated;
         let outcome = match facts {
@@ -215,14 +218,15 @@ impl Driver {
     fn begin_backup(&mut self, request: RequestId, params: Backup) -> Result<(), Failure> {
         let source = self.node.backup_source(self.now())?;
         self.backups.begin(request, params, source)?;
-        // Tell the core at once to keep the history that the backup needs. A queued input would
-        // arrive in the next iteration of the event loop, when that history may already be
-        // compacted.
+        // Protect the history after the backup's revision from compaction. Do that by a direct
+        // call: a queued input would be handled only in the next iteration of the event loop, when
+        // that history may already be gone.
         self.node.keep_changes_after(self.backups.oldest_revision());
         Ok(())
     }
 
-    /// Starts a task of the core in the background, or does it at once if it is quick.
+    /// Carries out a task that the node has requested, such as writing or sending a snapshot. A
+    /// slow task is only started here, and runs in the background.
     fn begin(&mut self, task: Task) -> io::Result<()> {
         match task {
             Task::WriteSnapshot(_) | Task::Release(..) | Task::MakeKey
@@ -247,8 +251,8 @@ impl Driver {
             }
             Task::Release(kind, mark) => {
                 self.storage.release(kind, mark)?;
-                // Removing the files may have freed enough space. If the disk was full, backdate
-                // the last check, so that the next check is due at once.
+                // Deleting old files may have freed enough space. If the disk was full, backdate
+                // the last check of its free space, so that it is checked again at once.
                 let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
             }
@@ -257,8 +261,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Generates the node's next key. The log writer stores it, so that this happens after the
-    /// queued rename of the previous key.
+    /// Generates the node's next TLS key, for key rotation. The key file is written by the log
+    /// writer thread, so that it comes after any queued rename of the previous key's file.
     fn make_key(&mut self) {
         let store = self.keyring.make_next();
         let (sender, stored) = oneshot::channel();

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 /// How often a busy node lists its data directory, to notice lost files and a full disk.
 const LISTING_AGE: Duration = Duration::from_millis(50);
 
-/// How often a busy node reads the wall clock, and publishes its state to peer tasks, agents and
-/// systemd.
+/// How often a busy node reads the wall clock, and publishes its current state. That state goes to
+/// the tasks that connect to peers, to agents, and to systemd.
 const BUSY_AGE: Duration = Duration::from_millis(100);
 
-/// How often an idle node lists its data directory, and publishes its state to peer tasks, agents
-/// and systemd.
+/// How often an idle node does its periodic work: listing its data directory to notice lost files,
+/// and publishing its current state to peer connection tasks, agents and systemd.
 const IDLE_AGE: Duration = Duration::from_secs(1);
 
 /// The longest sleep of the event loop. It wakes up this often to check for deleted files and a
@@ -27,8 +27,8 @@ pub(crate) struct HousekeepingSchedule {
     busy: Instant,
     reported: Instant,
     wall_read: Instant,
-    /// Whether the node has logged that it is stalled in catching up with the Raft log, and has not
-    /// caught up since.
+    /// Whether the warning "this node is stalled" was logged, so that it is not repeated. Reset
+    /// when the node has caught up with the Raft log.
     pub(super) is_stall_logged: bool,
     /// The leader's history size when it was last compared with this node's `--history-size`. It
     /// keeps the warning about a large difference from being logged repeatedly.

@@ -17,8 +17,8 @@ use crate::driver::Driver;
 use crate::driver::diagnostics::MemberTimingMeasurements;
 use crate::process::memory::{self, MemoryShortage};
 
-/// The error codes that the metrics count: those that are the fault of the node or the cluster, not
-/// of the client.
+/// The error codes for which the metrics count failed requests. Errors that are the client's own
+/// fault are left out.
 const FAILURES: [ErrorCode; 10] = [
     ErrorCode::NoLeader,
     ErrorCode::NoQuorum,
@@ -32,7 +32,8 @@ const FAILURES: [ErrorCode; 10] = [
     ErrorCode::Internal,
 ];
 
-/// The most prefixes, and the most locks, that `distdbctl top` gets.
+/// The most rows sent to `distdbctl top` for each of two tables: the busiest key prefixes, and the
+/// held locks.
 const ROWS_MAX: usize = 32;
 /// `distdbctl top` gets at most this many bytes of a lock holder's value.
 const HOLDER_BYTES_MAX: usize = 64;
@@ -235,8 +236,8 @@ impl Driver {
             now_us: micros(self.origin.elapsed()),
             reads: meter.reads,
             writes: meter.writes,
-            // The reply must contain a free ratio, so report a disk of unknown size as entirely
-            // free.
+            // If the disk's size is unknown, report it as entirely free: this field has no value
+            // for "unknown".
             disk_free: disk::free_ratio(self.storage.disk().path()).unwrap_or(1.0),
             prefixes: meter.busiest(Instant::now(), ROWS_MAX),
             locks,
@@ -245,7 +246,7 @@ impl Driver {
     }
 }
 
-/// Adds the metrics for this node and the connected members that have not caught up.
+/// Adds metrics that show which members are catching up or stalled, including this node.
 fn add_progress_metrics(status: &Status, page: &mut MetricsPage) {
     if status.progress == Some(MemberProgress::Stalled) {
         page.gauge(

@@ -78,9 +78,9 @@ impl SelfFencing {
         Some(Fact { what: what.to_owned(), is, ok: false })
     }
 
-    /// Keeps a fenced node from confirming a write. Such a node no longer stores anything, so the
-    /// write may not be on the disk. If `outcome` says that the write was applied, returns an error
-    /// with an unknown outcome.
+    /// Keeps a node that has fenced itself (stopped acting as a member) from confirming a write.
+    /// Such a node no longer stores anything, so the write may not be on disk. If `outcome` reports
+    /// the write as applied, returns an "outcome unknown" error to send instead.
     pub(super) fn check_write(&self, outcome: &Result<Reply, Failure>) -> Result<(), Failure> {
         let Some(cause) = &self.cause else { return Ok(()) };
         if outcome.as_ref().is_err_and(|failure| failure.applied != Some(Applied::Yes)) {
@@ -160,8 +160,9 @@ impl FencingCause {
     }
 }
 
-/// Discards the records of a fenced node. That is safe because the node confirms nothing to
-/// anybody.
+/// Stands in for the disk once the node has fenced itself (stopped acting as a member), and
+/// discards all log records. That is safe, because such a node acknowledges nothing to clients or
+/// peers.
 impl Save<Record> for SelfFencing {
     fn save(&mut self, _: &[Record]) -> io::Result<()> {
         assert!(self.is_fenced(), "until then, the disk is used");
@@ -170,7 +171,9 @@ impl Save<Record> for SelfFencing {
 }
 
 impl Driver {
-    /// Answers or refuses a request on a fenced node. `None` if the request is handled as usual.
+    /// Answers or refuses a request if this node has fenced itself (stopped acting as a member).
+    /// Returns `None` if the request should be handled as usual: the node is not fenced, or can
+    /// serve it from memory.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
     pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
         let cause = self.fencing.cause.as_ref()?;
@@ -255,8 +258,9 @@ fn is_served_from_memory(node: &Node, request: &Request, cause: &FencingCause) -
                 && node.mode_of_write(request) == Mode::Raft;
             let is_alone =
                 node.raft().is_none_or(|raft| raft.configuration().majority() == 1 && raft.leads());
-            // The only voter can serve linearizable reads from memory, unless a second process runs
-            // with its identity. That process may have accepted newer writes.
+            // Linearizable reads are allowed only if this node is the sole voter, so that no other
+            // node can have newer writes. Even then, refuse them if a second process runs with this
+            // node's identity: that process may have accepted writes.
             !is_linearizable || is_alone && !matches!(cause, FencingCause::Twin)
         }
     }

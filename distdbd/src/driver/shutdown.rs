@@ -32,8 +32,8 @@ use crate::driver::Driver;
 const DRAINED_BY: Duration = Duration::from_millis(2_000);
 const RETIRED_BY: Duration = Duration::from_millis(3_600);
 
-/// The time limit for the shutdown of a node that was removed from its cluster. If a client of this
-/// node has requested the removal, this leaves time to answer it.
+/// How long a node that was removed from its cluster may take to shut down. This leaves it time to
+/// answer the removal request, if one of its own clients sent it.
 const LEFT_BY: Duration = Duration::from_millis(500);
 
 /// How long after the shutdown signal the node waits for its last fsync. Answers that still wait
@@ -44,8 +44,8 @@ const SYNCED_BY: Duration = Duration::from_millis(4_000);
 /// remaining answers.
 const ENDED_BY: Duration = Duration::from_millis(4_300);
 
-/// How long a stopping node keeps running after it has handed over its leadership. In that time it
-/// returns the writes that followers still forward to it. This is longer than a round trip between
+/// How long a stopping leader keeps running after it has handed over its leadership. Followers may
+/// still forward writes to it, and it sends those back. The time exceeds a round trip between
 /// continents.
 const PASS_BACK_TIME: Duration = Duration::from_millis(300);
 
@@ -70,9 +70,9 @@ enum ShutdownPhase {
     /// The node has told the clients on these connections that it is stopping, and waits for them
     /// to disconnect.
     Draining(BTreeSet<u64>),
-    /// This node was the leader, and is transferring its leadership, or knows no successor yet.
+    /// This node was the leader, and waits until another node has taken over the leadership.
     HandingOver,
-    /// The node has handed over its leadership. Until the given time, it returns the writes that
+    /// The node has handed over its leadership. Until the given time, it sends back any writes that
     /// followers still forward to it.
     PassingBack(Instant),
     Retiring,
@@ -110,8 +110,8 @@ impl Driver {
         members.filter(|(_, member)| member.votes).map(|(_, member)| member.name.clone()).collect()
     }
 
-    /// Logs the voters if they have changed during the shutdown. An operator who stops the whole
-    /// cluster must know which machines the next start needs.
+    /// Logs the current Raft voters if they have changed during the shutdown. After stopping the
+    /// whole cluster, the operator must know which machines are needed to get a quorum again.
     fn warn_of_moved_votes(&self) {
         let mut voters = self.voter_names();
         if self.shutdown.as_ref().is_some_and(|shutdown| shutdown.voters != voters) {
@@ -144,14 +144,15 @@ impl Driver {
         self.node.step(now, Input::Retire, effects);
     }
 
-    /// Refuses a request because of the shutdown. `None` if the request is handled as usual.
+    /// Returns a refusal if the node is shutting down and no longer serves `request`. Returns
+    /// `None` if the request should be handled as usual.
     pub(super) fn answer_during_shutdown(
         &self,
         request: &Request,
     ) -> Option<Result<Reply, Failure>> {
         match (&self.shutdown.as_ref()?.step, request) {
-            // A script that waits for the restarted node must not get its answer from the stopping
-            // one.
+            // Refuse these requests from the very start of the shutdown. A restart script uses them
+            // to wait for the new process, and must not get its answer from the old one.
             (
                 ShutdownPhase::Draining(_),
                 Request::Explain(_) | Request::Wait(Synced | Members(_) | Leader),
@@ -166,11 +167,10 @@ impl Driver {
         }
     }
 
-    /// Handles a refusal by the member at `address`, which says that this node was removed from the
-    /// cluster.
+    /// Handles the news, from the member at `address`, that this node was removed from the cluster.
     ///
-    /// The removal is not saved to disk. It may come from `distdbd recover` having run on that
-    /// member, and this node may have newer data than that member.
+    /// The removal is not saved to disk. The cause may be that the operator ran `distdbd recover`
+    /// on that member, and this node may hold newer data than the recovered cluster.
     pub(super) fn on_refused_as_removed(
         &mut self,
         address: &str,
@@ -193,9 +193,9 @@ impl Driver {
         let path = self.storage.disk().path().display();
         let own = self.node.own_causal_writes_lost_by_removal();
         let of_others = self.node.causal_writes_lost_by_removal().saturating_sub(own);
-        // An ordinary removal is recorded in the Raft log, but a removal by `distdbd recover` on
-        // another node never reaches this node's log. So if the log still lists this node as a
-        // member, a recovery may be the cause.
+        // Check whether this node's own Raft log still lists it as a member. If so, the cause of
+        // the removal may be `distdbd recover` on another node: unlike an ordinary removal, a
+        // recovery never reaches this node's log.
         let is_unrecorded = self.node.raft().is_some_and(Raft::is_member);
         if own > 0 && is_unrecorded {
             tracing::warn!(
@@ -287,8 +287,9 @@ impl Driver {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         self.warn_of_moved_votes();
         self.warn_of_unsent_writes();
-        // The remaining deadlines are counted from `begun`. If the process was paused for too long,
-        // move `begun` forward, so that there is still time to answer clients.
+        // The remaining deadlines of the shutdown count from `begun`. If the process was paused,
+        // they may have passed already. So move `begun` forward if necessary, to leave time for
+        // answering clients.
         let begun =
             Instant::now().checked_sub(RETIRED_BY).map_or(begun, |earliest| earliest.max(begun));
         let mut effects = Effects::default();
@@ -303,7 +304,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Warns of causal writes that only this node may have. A removed node has already logged that.
+    /// At shutdown, warns if this node has causal-mode writes that it may not have sent to any
+    /// peer. Skipped if the node was removed from the cluster, because the removal logs its own
+    /// warning.
     fn warn_of_unsent_writes(&self) {
         let is_removed = self.node.raft().is_some_and(|raft| raft.standing() == Standing::Removed);
         let unsent = self.node.unsent_causal_writes();

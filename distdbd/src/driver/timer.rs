@@ -14,15 +14,15 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, Sleep};
 
-/// A deadline that is at least this far away uses a kernel timer, which wakes an idle node less
-/// often than tokio's timer does.
+/// Deadlines at least this far in the future use a kernel timer (timerfd) instead of tokio's timer.
+/// tokio's timer would wake an idle node more often.
 const DISTANT: Duration = Duration::from_millis(30);
 
 pub(super) struct EventLoopTimer {
     near: Pin<Box<Sleep>>,
     is_near_set: bool,
-    /// The timer for distant deadlines. `None` if it could not be created; then tokio handles all
-    /// deadlines.
+    /// The kernel timer (timerfd), used for deadlines that are far in the future. `None` if it
+    /// could not be created; tokio's timer then handles all deadlines.
     distant: Option<KernelTimer>,
 }
 
@@ -34,9 +34,9 @@ impl EventLoopTimer {
 
     /// Makes the timer fire at `deadline` or earlier.
     ///
-    /// A timer that is already set to an earlier time is normally left alone, which saves a system
-    /// call. If `is_quiet` says that the node is idle, the timer may be postponed instead, which
-    /// saves a wake-up.
+    /// If the timer is already set to an earlier time, it is normally left alone, which saves a
+    /// system call. But on an idle node (`is_quiet`), it may be postponed to `deadline`, which
+    /// saves a needless wake-up.
     pub(super) fn set(&mut self, now: Instant, deadline: Instant, is_quiet: bool) {
         self.is_near_set &= !self.near.is_elapsed();
         let due = self.distant.as_ref().and_then(|timer| timer.due).filter(|due| now < *due);
@@ -65,8 +65,8 @@ impl EventLoopTimer {
 
 struct KernelTimer {
     timer: TimerFd,
-    /// A duplicate of the timer's descriptor. A pipe receiver is tokio's way to wait for a
-    /// descriptor without unsafe code.
+    /// A duplicate of the timerfd, which becomes readable when the timer expires. It is wrapped as
+    /// a pipe receiver, because that lets tokio wait for a descriptor without unsafe code.
     readiness: Receiver,
     due: Option<Instant>,
 }
@@ -86,8 +86,8 @@ impl KernelTimer {
         Ok(())
     }
 
-    /// Waits until the kernel timer expires. There is no need to read its file descriptor: setting
-    /// the timer resets the descriptor, and each expiry makes it readable anew.
+    /// Waits until the timerfd expires, and then clears tokio's readiness flag. The descriptor is
+    /// never read: setting the timer again resets it, and each expiry signals readiness anew.
     async fn expired(&self) {
         if self.readiness.readable().await.is_ok() {
             let _ = self.readiness.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));

@@ -18,16 +18,18 @@ use crate::driver::shutdown::GracefulShutdown;
 use crate::driver::timer::EventLoopTimer;
 use crate::peers::PeerInput;
 
-/// How often to check whether a slow client has read the lines of its watches.
+/// While a watch has fallen behind because its client reads slowly, the event loop checks this
+/// often whether the client can take more events.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a busy node polls for input before it sleeps. Being woken takes about as long. Longer
-/// polling takes most of a core, and does not raise the rate of writes.
+/// How long a busy event loop spins, polling for input, before it sleeps. This is about the cost of
+/// being woken from sleep. Spinning longer uses most of a CPU core, and does not raise the write
+/// throughput.
 const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 
-/// After this many consecutive waits for input that are shorter than [`SHORT_WAIT`], the event loop
-/// polls for input before it sleeps. A heartbeat causes fewer short waits, so an idle node does not
-/// poll.
+/// The event loop counts as busy after this many consecutive waits for input that were shorter than
+/// [`SHORT_WAIT`]. A busy loop spins briefly before it sleeps. Heartbeats alone cause fewer such
+/// waits in a row, so an idle node never spins.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
@@ -45,16 +47,18 @@ pub(super) enum EventLoopWakeReason {
     /// the result at the end of this iteration.
     JobEnded(Result<(), tokio::task::JoinError>),
     Deadline,
-    /// The backlog of a link has shrunk, so held writes may proceed.
+    /// The send queue of a peer link has shrunk, so client writes that backpressure has delayed may
+    /// be able to proceed.
     Drained,
-    /// The previous iteration has left work to do: unsent answers, lagging watches that can catch
-    /// up, or inputs that backpressure had delayed.
+    /// The event loop did not sleep, because it has work left: unsent answers, watches that can
+    /// catch up, or client inputs that backpressure had delayed.
     Writable,
     Signal(&'static str),
 }
 
 impl EventLoopWakeReason {
-    /// How many bytes the input may add to the log.
+    /// How many bytes handling this wake-up may add to the log on disk. 0 unless it carries a
+    /// client or peer input.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Peer(input) => input.bytes(),
@@ -161,8 +165,8 @@ impl Driver {
         }
     }
 
-    /// Polls the sockets until there is an input, or until `until`. It yields the processor each
-    /// time, because the process that sends the input may need it.
+    /// Spins until an input arrives or the time `until` is reached. Each pass yields the CPU,
+    /// because the process that sends the input may need it.
     async fn poll_for_input(&mut self, until: Instant) {
         while self.peer_inputs.is_empty()
             && self.client_inputs.is_empty()
@@ -174,8 +178,8 @@ impl Driver {
         }
     }
 
-    /// Returns whether any watch is catching up, and whether any such watch's client can take more
-    /// lines.
+    /// Returns two flags about the watches that have fallen behind: whether there are any, and
+    /// whether the client of at least one can take more events now.
     fn catch_up_state(&self) -> (bool, bool) {
         let mut lagging = self.node.catching_up().peekable();
         let is_catching_up = lagging.peek().is_some();

@@ -33,12 +33,13 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct DialBackRequest {
     hello: Greeting,
     dial_back: String,
-    /// From a node without a cluster: the id of its secret, and the proof that it knows the secret.
+    /// Authenticates a requester that has no cluster yet: the id of its cluster secret, and a proof
+    /// that it knows that secret. `None` if the requester is a member.
     secret: Option<(InvitationId, [u8; 32])>,
 }
 
-/// A node that is asked to dial back: a member at its advertised address, or whichever node listens
-/// at a seed's address.
+/// The node that is asked to connect back to this one, to test whether this node is reachable.
+/// `member` is `None` if it is just whichever node listens at a `--join` address.
 #[derive(Debug, Clone)]
 pub(crate) struct DialBackPeer {
     pub(crate) member: Option<NodeId>,
@@ -51,14 +52,14 @@ pub(crate) struct DialBackAnswer {
     pub(crate) key: PublicKey,
     /// This node's local address on the connection over which it asked the peer to dial back.
     pub(crate) source: SocketAddr,
-    /// Whether the peer could connect back to this node. `None` if the peer did not try: either its
-    /// version is too old, or this node has no cluster yet and the peer refused its request.
+    /// Whether the peer could connect back to this node. `None` if it did not try. That happens if
+    /// its version is too old, or if it refused the request of a node that has no cluster yet.
     pub(crate) is_reached: Option<bool>,
 }
 
-/// Tests whether this node is reachable at `address`, by asking `peer` to dial it there. Returns
-/// `None` if there is no usable answer. If `peer` is a member, also records whether this node could
-/// reach `peer`.
+/// Tests whether this node is reachable at `address`, by asking `peer` to connect to it there.
+/// Returns `None` if `peer` gives no usable answer. As a side effect, if `peer` is a member,
+/// records whether this node could reach it.
 pub(crate) async fn ask(
     peer: DialBackPeer,
     address: String,
@@ -130,8 +131,8 @@ pub(crate) async fn answer(
         return Ok(());
     }
     if let Err(error) = check(&request, &channel, shared) {
-        // Return `Ok`, so that this refusal is not logged. The same node also tries to connect as a
-        // member or to join, and the refusal of that attempt is logged.
+        // Refuse, but return `Ok` so that nothing is logged. The requester also tries to connect as
+        // a member or to join, and that refusal is already logged.
         return channel.refuse(error).await.or(Ok(()));
     }
     let Ok(_permit) = shared.probes.try_acquire() else { return Ok(()) };
@@ -147,7 +148,8 @@ pub(crate) async fn answer(
     channel.say(Kind::Decision, &is_reached).await
 }
 
-/// Checks that the sender may ask this node to dial: it must be a member, or prove the secret.
+/// Checks that the sender of a dial-back request may make this node connect to an address. The
+/// sender must be a member, or prove that it knows the cluster secret.
 fn check(
     DialBackRequest { hello, dial_back, secret }: &DialBackRequest,
     channel: &TlsChannel,
@@ -158,8 +160,8 @@ fn check(
         return Err(HelloError::Stranger);
     }
     let Some((id, theirs)) = secret else {
-        // Require membership explicitly: `ours.check` alone also accepts any stranger that asks to
-        // join.
+        // The request has no proof of the secret, so its sender must be a member. Check that here:
+        // `ours.check` alone would also accept any unknown node that asks to join.
         let is_member = ours.knows(hello.hello.node, channel.peer);
         let is_allowed = is_member && hello.hello.purpose == Purpose::Report;
         return if is_allowed { ours.check(hello) } else { Err(HelloError::Stranger) };

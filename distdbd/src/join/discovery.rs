@@ -18,7 +18,8 @@ use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof, seed_watch};
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address};
 
-/// The maximum number of `init` requests in the queue, and also in one round of discovery.
+/// The capacity of the queue of `init` requests (requests to create the cluster). The discovery
+/// task also handles at most this many at a time.
 const REQUESTS_MAX: usize = 64;
 
 /// The maximum number of addresses that are queried concurrently.
@@ -29,12 +30,13 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 /// The pause between rounds of discovery while no node is trying to create the cluster.
 const WAIT_PAUSE: Duration = Duration::from_millis(400);
 
-/// The pause between rounds of discovery is [`WAIT_PAUSE`] plus this much per queried address.
-/// Every node queries every seed, so a fixed pause would cause too much load with many nodes.
+/// While a node looks for its cluster, it queries all seed addresses repeatedly. Between two
+/// rounds, it pauses for [`WAIT_PAUSE`] plus this much per address. Every node does the same, so
+/// with many nodes a fixed pause would cause too much load.
 const PAUSE_PER_ADDRESS: Duration = Duration::from_millis(20);
 
-/// How long an `init` request is retried before it fails. The seeds may have only just been
-/// started.
+/// How long the node keeps trying to create the cluster for an `init` request, before the request
+/// fails. The other nodes may have only just been started.
 const INIT_RETRY_TIME: Duration = Duration::from_millis(1_500);
 
 /// The longest pause between attempts to make the cluster adopt the secret in this node's
@@ -50,8 +52,8 @@ pub(crate) struct PendingClusterInit {
 }
 
 /// If the node has `--secret-file`, starts the task that finds or creates its cluster. Returns the
-/// queue that passes `init` requests to that task, or `None` if the node does not join with the
-/// secret.
+/// sender that passes `init` requests to that task. Returns `None` if the node has no secret, or
+/// joins with a token instead.
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
@@ -90,7 +92,8 @@ struct ClusterDiscovery {
     queue: mpsc::Receiver<PendingClusterInit>,
     /// The `init` requests that the current round of discovery will answer.
     requests: Vec<PendingClusterInit>,
-    /// The latest reason for waiting. A repeated reason is not logged again.
+    /// The last logged reason why this node can't join or create a cluster yet. It is kept so that
+    /// the same reason is not logged twice in a row.
     logged_reason: String,
 }
 
@@ -106,8 +109,9 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // If a nearby data directory seemed to be this node's own under a former host name,
-            // check it again. It may belong to another node that had not started yet.
+            // If another node's data was found next to the data directory, look again. It counts as
+            // possibly this node's own data, under a former host name, only while no node is
+            // running on it. Its owner may have started since.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;
@@ -127,8 +131,8 @@ impl ClusterDiscovery {
                     continue;
                 }
             };
-            // Act on the answers only if all clients that requested `init` are still connected.
-            // Otherwise this could create a cluster that nobody wants any more.
+            // Discard this round's results if a client that requested `init` has disconnected
+            // meanwhile. Acting on them could create a cluster that nobody wants any more.
             if self.requests.iter().all(|request| !request.answer.is_closed()) {
                 pause = self.act_on_round(&round).await;
             }
@@ -150,8 +154,8 @@ impl ClusterDiscovery {
         found
     }
 
-    /// Joins, creates or waits, as the round's results require. Returns the pause before the next
-    /// round.
+    /// Acts on the other nodes' answers in one round of discovery: joins a cluster, creates one, or
+    /// waits. Returns the pause before the next round.
     async fn act_on_round(&mut self, round: &Round) -> Duration {
         let verdict = self.shared.formation.lock().decide(round);
         match verdict {
@@ -166,7 +170,8 @@ impl ClusterDiscovery {
     async fn create(&mut self) {
         let proposed = ClusterId(rand::random());
         let _ = self.shared.inputs.send(PeerInput::Forming(Step::Create(proposed))).await;
-        // The node may end up in another cluster, if an earlier join was still being saved.
+        // `cluster` may differ from `proposed`: the node may have joined another cluster just
+        // before, and was still saving that to disk.
         let cluster = wait_for_cluster(&self.shared).await;
         if cluster == proposed {
             tracing::info!(%cluster, "created a new cluster");
@@ -214,9 +219,9 @@ impl ClusterDiscovery {
         let _ = self.shared.inputs.send(waiting(&reason)).await;
     }
 
-    /// Answers the pending `init` requests with the id `cluster`. `changed` says that the cluster
-    /// was just created. Only the first client that is still waiting is told that it created the
-    /// cluster.
+    /// Answers all pending `init` requests with the id `cluster`. If `changed` is set, the cluster
+    /// was just created. Then the first client that is still connected is told that its request
+    /// created it, and the others that it already exists.
     fn answer_requests(&mut self, cluster: ClusterId, mut changed: bool) {
         for request in self.requests.drain(..) {
             changed &= request.answer.send(Ok(Initialized::from_fields(cluster, changed))).is_err();
@@ -289,9 +294,9 @@ async fn answer_queued_requests(
     }
 }
 
-/// Asks the cluster to adopt the secret in this node's `--secret-file`, until the cluster has a
-/// secret or has withdrawn this one. Retries are needed, because the request has no effect without
-/// a leader, or below cluster version 3.
+/// Proposes the secret in this node's `--secret-file` as the cluster's secret. Stops once the
+/// cluster has any secret, or has withdrawn this one. It must retry, because a proposal has no
+/// effect without a leader, or below cluster version 3.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());

@@ -19,14 +19,17 @@ use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{SharedPeerState, address, foreign_cluster, twin_detection};
 use crate::tls::NodeTlsIdentity;
 
-/// The maximum size of a reply. It fits the maximum number of contacts with the longest addresses.
+/// The maximum size of a node's reply to a discovery query. The reply lists other nodes, so this
+/// allows for the maximum number of them, each with the longest possible address.
 const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
 
-/// The timeout for a reply, so that a slow stranger can't hold up a round of discovery.
+/// How long to wait for a node's reply to a discovery query. Without a limit, any slow server at a
+/// seed's address could hold up the search for the cluster.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The request for a node's [`DiscoveryNodeInfo`]. Versions before 0.4.0 read it as a join request
-/// without a token, and their refusal shows whether they have a cluster.
+/// A discovery query, which asks a node for its [`DiscoveryNodeInfo`]. Versions before 0.4.0
+/// mistake it for a join request without a token, and refuse it. The reason that they give still
+/// shows whether they have a cluster.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NodeInfoRequest {
     hello: Hello,
@@ -67,16 +70,17 @@ pub(super) async fn query(
     }
 }
 
-/// Returns the cluster of the node at `address`, or `None` unless that node answers, has a cluster,
-/// and proves the secret.
+/// Asks the node at `address` for its cluster's id. Returns the id only if that node answers, has a
+/// cluster, and proves that it knows `secret`.
 pub(crate) async fn cluster_at(
     address: &str,
     hello: Hello,
     key: &NodeTlsIdentity,
     secret: ClusterSecret,
 ) -> Option<ClusterId> {
-    // Describe this node with a blank state: it neither wants to create a cluster, nor is an
-    // initial member. The query then can't influence a node that is still forming its cluster.
+    // A query includes a description of its sender. Send a blank one: this node neither wants to
+    // create a cluster, nor is an initial member. Then the query can't influence a receiver that is
+    // still forming its cluster.
     let round = ClusterFormation::default().begin(&hello, BootstrapIntent::Unattended);
     exchange(address, hello, key, round.card().clone(), secret).await.ok()?.card.cluster()
 }

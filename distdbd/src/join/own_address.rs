@@ -26,7 +26,8 @@ pub(crate) enum AddressDetection {
     DualStack,
 }
 
-/// Returns which IP versions address detection may use, or `None` if the operator has chosen the
+/// Returns the IP versions among which the node may detect its own address to advertise. Returns
+/// `None` if there is no detection: the node has no `--secret-file`, or the operator has chosen the
 /// address.
 pub(crate) fn detection(args: &DaemonArgs) -> Option<AddressDetection> {
     if args.secret_file.is_none() || args.advertise.is_some() {
@@ -78,9 +79,9 @@ pub(crate) fn complete(
     Ok(args)
 }
 
-/// Chooses the host to advertise: the `former` address if the machine still has it, or else
-/// preferably the source address of a route to one of `targets`. Keeping the former address needs
-/// no DNS look-up.
+/// Chooses the host that this node advertises to its peers. The first choice is its `former`
+/// address, if the machine still has it; that needs no DNS look-up. The second is the source
+/// address of the route to one of `targets`. Then come fallbacks, such as the host name.
 fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Option<String> {
     let fits = |address: &SocketAddr| address.is_ipv4() || !needs_ipv4;
     let is_shared = |address: &SocketAddr| fits(address) && !address.ip().is_loopback();
@@ -89,8 +90,9 @@ fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Opt
     if let Some(found) = kept.or_else(|| sources().find(is_shared).map(prefer_stable)) {
         return Some(host_of(&found.to_string()));
     }
-    // Debian resolves a machine's own name to 127.0.1.1. If a target has this machine's name,
-    // advertise that name, because the other machines can resolve it.
+    // If a target has this machine's host name, advertise that name: the other machines can resolve
+    // it. The search above can miss this case, because Debian resolves a machine's own name to the
+    // loopback address 127.0.1.1.
     let name = defaults::host_name();
     let is_named = |target: &&&String| host_of(target).split('.').next() == name.split('.').next();
     if let Some(seed) = targets.iter().filter(|target| !is_loopback(target)).find(is_named) {
@@ -117,8 +119,9 @@ pub(crate) fn is_own(address: &SocketAddr) -> bool {
         socket.connect(bound).map(|()| bound)
     });
     match routed {
-        // With IPv4, `connect` fails if the source address is not local. With IPv6 it succeeds, so
-        // check that the kernel picks the address as the source for itself (RFC 6724 §5, rule 1).
+        // For IPv4, a successful `connect` proves that the address is local. For IPv6 it proves
+        // nothing, so also check the route to the address: for a local address, the kernel picks
+        // that same address as the source (RFC 6724 §5, rule 1).
         Ok(bound) if bound.ip().to_canonical().is_ipv4() => true,
         Ok(bound) => source_for(bound).is_none_or(|source| source.ip() == bound.ip()),
         // Other errors, such as a lack of descriptors, say nothing about the address.

@@ -10,8 +10,9 @@ use crate::peers::foreign_cluster::{is_foreign, is_known, proven_finding};
 use crate::peers::handshake::TlsChannel;
 use crate::peers::{SharedPeerState, address};
 
-/// A member periodically checks its seeds for a second cluster. Between two passes, it pauses this
-/// long per address, so that its rate of connections does not grow with the number of seeds.
+/// A member periodically checks whether its `--join` addresses belong to a second cluster. After
+/// each pass, it pauses this long per address checked. So its rate of connections does not grow
+/// with the number of addresses.
 const SEED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Periodically checks whether a seed belongs to another cluster, skipping the seeds that are
@@ -45,11 +46,12 @@ pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared:
     }
 }
 
-/// Records a warning that the seed at `address` claims to belong to another cluster. The warning
-/// expires after `kept_for`.
+/// Records a warning that the node at `address`, from `--join`, claims to belong to another
+/// cluster. The warning expires after `kept_for`.
 ///
-/// If the seed also proves that it knows this node's cluster secret, and that secret is not
-/// withdrawn, records a second warning, which makes `health` fail.
+/// Anybody can make that claim, so it does not make `health` fail. A second warning, which does, is
+/// recorded if that node also proves that it knows this node's cluster secret. A withdrawn secret
+/// does not count.
 async fn record_foreign_seed(
     address: &str,
     secret: ClusterSecret,

@@ -23,13 +23,14 @@ pub(crate) struct JoinSeeds {
     pub(crate) token: Option<Token>,
     pub(crate) secret: Option<ClusterSecret>,
     pub(crate) addresses: Vec<String>,
-    /// The ids and keys from `--join ID.KEY@HOST:PORT`. With these, the operator vouches for
-    /// members that have joined while this node was away.
+    /// The node ids and public keys from `--join ID.KEY@HOST:PORT`. The operator uses that form to
+    /// make this node trust members that joined the cluster while it was offline.
     pub(crate) introduced: Vec<(NodeId, String)>,
 }
 
 impl JoinSeeds {
-    /// Whether an empty node joins with its secret. It does so only if it has no token.
+    /// Whether this node, if it has no data yet, joins its cluster with the secret from
+    /// `--secret-file`. A join token takes precedence over the secret.
     pub(crate) fn joins_by_secret(&self) -> bool {
         self.secret.is_some() && self.token.is_none()
     }
@@ -38,9 +39,9 @@ impl JoinSeeds {
         self.secret.as_ref().map(|secret| proof::verifier(&secret.0))
     }
 
-    /// Whether `key` belongs to a known member, or to a node that the operator has named with
-    /// `--join ID.KEY@HOST:PORT`. That flag is ignored for an id that this node already knows as a
-    /// current or former member.
+    /// Whether this node trusts the public key `key`. It trusts the keys of known members, and keys
+    /// that the operator has given with `--join ID.KEY@HOST:PORT`. The latter count only if the id
+    /// is not that of a current or former member.
     pub(super) fn trust(
         &self,
         key: PublicKey,

@@ -65,15 +65,15 @@ impl DiagnosticEventSink {
         })
     }
 
-    /// The Lamport clock in the last line of the trace file, from which the node continues; 0
-    /// without a trace.
+    /// The Lamport clock in the last line that the trace file had at startup. The node continues
+    /// its clock from there. 0 if there is no trace file.
     pub(crate) fn clock(&self) -> u64 {
         self.trace.as_ref().map_or(0, |trace| trace.clock)
     }
 
-    /// Passes the core's `events` to the log, the flight recorder and the trace file. Returns
-    /// whether any of them changes state that the driver may have to publish, such as a link, a
-    /// role or a member.
+    /// Passes `events` to the log, the trace file and the flight recorder (the in-memory buffer of
+    /// recent events). Returns true if any event changes state that other tasks may need to know,
+    /// such as a peer link, a Raft role or the membership.
     ///
     /// # Errors
     ///
@@ -99,7 +99,8 @@ impl DiagnosticEventSink {
         Ok(has_changed)
     }
 
-    /// Returns the events in the flight recorder that `recent` selects.
+    /// Returns the newest events from the in-memory event buffer, within the age and count that
+    /// `recent` requests.
     pub(crate) fn recent(&self, now: Duration, recent: Recent) -> ops::trace::Trace {
         self.recorder.query((&self.node, self.id), now, recent)
     }

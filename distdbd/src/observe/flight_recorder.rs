@@ -18,7 +18,8 @@ use common::time::micros;
 /// routine events. Even with the keys that the events name, they take a few MiB at most.
 const EVENTS_MAX: usize = 4_096;
 
-/// The most events in one reply, which has to fit into a single line.
+/// The most recorded events in the reply to one query. The whole reply has to fit into one line of
+/// the client protocol.
 const ANSWER_EVENTS_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]

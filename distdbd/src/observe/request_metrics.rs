@@ -17,8 +17,8 @@ use common::time::millis;
 /// The shortest interval between two log lines about slow requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The busiest prefixes are computed from at most this many requests, none older than
-/// [`RECENT_TIME`].
+/// `distdbctl top` shows the busiest key prefixes. They are computed from the latest requests: at
+/// most this many, and none older than [`RECENT_TIME`].
 const RECENT_MAX: usize = 1_024;
 const RECENT_TIME: Duration = Duration::from_secs(5);
 
@@ -30,7 +30,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) reads: Histogram,
     pub(crate) writes: Histogram,
     pub(crate) syncs: Histogram,
-    /// The durations of the last two syncs.
+    /// The durations of the last two fsyncs. Their sum estimates how long a slow request has waited
+    /// for the disk.
     last_syncs: [Duration; 2],
     /// Whether an fsync has ended in the current iteration of the event loop. If so, a slow request
     /// that is answered now is logged as having waited for the disk.
@@ -53,9 +54,9 @@ pub(crate) struct RequestStopwatch {
     kind: Kind,
     read_at: Instant,
     queued: Duration,
-    /// The event loop's total waiting time ([`RequestMetrics::idle`]) when the driver received this
-    /// request. Its growth since then estimates how long the request has waited for the disk and
-    /// for peers.
+    /// The value of [`RequestMetrics::idle`], the event loop's total idle time, when this request
+    /// arrived. The idle time added since then estimates how long the request has waited for the
+    /// disk and for peers.
     idle: Duration,
 }
 
@@ -91,8 +92,8 @@ impl RequestMetrics {
         if let Some(code) = failure {
             *self.failures.entry(code).or_default() += 1;
         }
-        // Forget the key of a denied request, so that its sender can't make text appear in an
-        // administrator's `top`.
+        // Don't count a denied request among the busiest prefixes. Otherwise an unauthorized client
+        // could make any text appear in an administrator's `distdbctl top`.
         if failure == Some(ErrorCode::Denied) {
             let position = self.recent.iter().rposition(|(at, _)| *at == begun.read_at);
             position.and_then(|position| self.recent.remove(position));

@@ -82,8 +82,8 @@ fn end_of(file: &mut File) -> io::Result<(u64, u64)> {
     let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
     let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    // Without a complete line, either a process was killed while writing the first one, or the file
-    // is not a trace.
+    // If the file has no complete line, accept it only if it starts like a trace line: a process
+    // was then killed while writing the first line. Anything else is not a trace file.
     if whole == 0 && !tail.iter().zip(BEGINNING).all(|(byte, ours)| byte == ours) {
         return Err(no_trace());
     }

@@ -53,7 +53,8 @@ pub(crate) fn check_bind(address: &SocketAddr) -> io::Result<()> {
     socket.bind(&(*address).into())
 }
 
-/// Resolves an address to listen on. Refuses a link-local address without an interface.
+/// Resolves a `HOST:PORT` that this node will listen on. Fails if it yields only IPv6 link-local
+/// addresses that name no interface.
 pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses = look_up(address).await?;
     let lacks_interface = |address: &SocketAddr| match address {
@@ -67,9 +68,9 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// The address to advertise for `listen`, with the port that was bound. A host name is not
-/// resolved, so that its addresses may change. Neither is the interface name in a link-local
-/// address.
+/// Returns the address to advertise to peers: the host from `listen`, with the port that was
+/// actually bound. A host name stays unresolved, so that its IP addresses may change later. The
+/// interface name in a link-local address is also kept as written.
 pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     match listen.rsplit_once(':').filter(|_| listen.parse::<SocketAddr>().is_err()) {
         Some((host, _)) => format!("{host}:{}", bound.port()),
@@ -77,8 +78,9 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
-/// A warning if other machines can't reach this node, although `--listen` or `--advertise` suggest
-/// that they should. `bound` is what `listen` resolves to on this machine, if that is known.
+/// Returns a warning if `--listen` and `--advertise` seem meant for other machines, but those can't
+/// reach this node. For example, the host name in `--listen` may resolve to loopback. `bound` is
+/// the address that `listen` resolves to here, if known.
 pub(crate) fn warning(
     listen: &str,
     advertise: Option<&str>,
@@ -150,7 +152,8 @@ pub(crate) fn is_loopback(address: &str) -> bool {
 fn literal(address: &str) -> Option<IpAddr> {
     let host = split(address).0.trim_matches('.');
     host.parse().ok().or_else(|| {
-        // The resolver also reads short forms such as 127.1, whose last number fills the address.
+        // Also accept the short IPv4 forms that the system's resolver accepts, such as 127.1 for
+        // 127.0.0.1. The last number supplies all remaining bytes.
         let numbers: Option<Vec<u32>> = host.split('.').map(|part| part.parse().ok()).collect();
         let (last, first) = numbers.as_deref()?.split_last()?;
         let mut bytes = last.to_be_bytes();
@@ -168,9 +171,9 @@ fn split(address: &str) -> (&str, Option<&str>, &str) {
     host.split_once('%').map_or((host, None, port), |(ip, zone)| (ip, Some(zone), port))
 }
 
-/// Adapts a peer's `address` for dialling from a node whose address is `own`. If both name an
-/// interface, as link-local addresses do, that of `own` is used. The peer's interface may have
-/// another name on this machine.
+/// Adapts a peer's link-local `address` for dialling from this node, whose address is `own`.
+/// Interface names differ between machines, so the peer's interface (`%eth0`) is replaced by the
+/// one in `own`. Unless both name an interface, `address` is returned unchanged.
 pub(crate) fn seen_from(own: &str, address: &str) -> String {
     match (split(own), split(address)) {
         ((_, Some(zone), _), (ip, Some(_), port)) => format!("[{ip}%{zone}]:{port}"),
@@ -191,8 +194,9 @@ pub(crate) async fn each_of(own: &str, seed: &str) -> io::Result<Vec<String>> {
 
 /// Resolves `HOST:PORT` to all its addresses. Only the size of a DNS answer limits their number.
 pub(crate) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
-    // Pass host and port separately. The standard library reads only numbers after the `%` of a
-    // link-local address. The system's resolver also reads an interface name, but no brackets.
+    // Split `[fe80::1%eth0]:7101` into host and port. The standard library parses only a number
+    // after the `%`, so the system's resolver must handle the interface name, and it accepts no
+    // brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
     let looking = async {
         Ok(match zoned.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// packets.
 const REPORTED_FAILURES: u32 = 2;
 
-/// A failure to reach a member at its address is forgotten unless it recurs within this time. If it
-/// does not recur, the member has probably stopped.
+/// How long a failure to reach a member's advertised address is remembered. If no further failure
+/// is recorded in that time, the member has probably just stopped.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -29,12 +29,13 @@ struct Findings {
     members: BTreeMap<NodeId, FailedAddress>,
 }
 
-/// An address of this machine that the node prefers to its advertised one, and would advertise if
-/// all members could reach it.
+/// An address that this node would rather advertise than its current one, but can't yet, because
+/// not all members can reach it.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
-    /// The preferred address that this node can't advertise yet, followed by the seeds, which are
-    /// probably in the same network. Join tokens list these as alternatives.
+    /// Alternative addresses to list in join tokens. The first is this node's preferred address,
+    /// which it can't advertise yet. The rest are its seeds, which are probably in the same
+    /// network.
     pub(crate) addresses: Vec<String>,
     /// Why the node does not advertise its preferred address, as a sentence for the operator.
     pub(crate) obstacle: String,
@@ -44,8 +45,9 @@ pub(crate) struct BetterAddress {
 #[derive(Debug)]
 struct FailedAddress {
     address: String,
-    /// The member's epoch (its count of starts and address changes) when it announced `address`.
-    /// This node's member list may still have an older epoch.
+    /// The member's epoch when it announced `address`. The epoch counts a member's starts and
+    /// address changes, so it shows whether this address is newer than the one in this node's
+    /// member list.
     epoch: u64,
     failures: u32,
     failed_at: Instant,

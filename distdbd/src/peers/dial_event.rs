@@ -7,15 +7,16 @@ use crate::peers::handshake::HandshakeError;
 /// An input to the dialler, the task that connects to members and seeds.
 #[derive(Debug)]
 pub(crate) enum DialEvent {
-    /// A link to a peer is up. The incarnation tells the peer's current run from those before a
-    /// restart.
+    /// A peer has connected. The `Incarnation` counts the peer's starts, and so distinguishes its
+    /// current run from earlier ones.
     Linked(NodeId, Incarnation),
     /// A peer is no longer connected.
     Unlinked(NodeId),
     /// A peer with a larger id asks this node to dial it, since the node with the smaller id opens
     /// the link.
     Knocked { node: NodeId, incarnation: Incarnation, address: String },
-    /// An attempt to dial has ended. If it led to a link, the driver also sends `Linked`.
+    /// A connection attempt has ended, with this result. If it established a link, a separate
+    /// `Linked` event reports that.
     Tried(DialTarget, Result<(), HandshakeError>),
 }
 

@@ -28,8 +28,9 @@ const FINDINGS_MAX: usize = 4;
 /// often than that, so the warning lasts as long as its cause.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
-/// How long to keep the warning that a member of a second cluster has dialled this node. If that
-/// member has at most five seeds, it dials again within this time, which renews the warning.
+/// How long to keep the warning that a member of a second cluster has dialled this node. That
+/// member dials each of its `--join` addresses periodically. With up to five addresses, it calls
+/// again within this time, which renews the warning.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The warnings about second clusters for `explain`, each with the time at which it expires.
@@ -59,9 +60,9 @@ impl ForeignClusterWarnings {
     }
 }
 
-/// The address and key of a seed that belongs to this cluster, but is unknown to this node. All
-/// members that this node knows may have been replaced while it was off. A recovery would then
-/// create a second cluster.
+/// The address and key of a `--join` node that is in this cluster, but whose key this node does not
+/// know. It suggests that the cluster still runs, with members that were all replaced while this
+/// node was offline. Running `distdbd recover` here would then create a second cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
@@ -86,8 +87,8 @@ pub(crate) fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SameClusterQuery {
     cluster_hash: Vec<u8>,
-    /// If the sender expects a certain member at this address, the hash of that member's name. A
-    /// receiver with another name answers `false`, whatever its cluster.
+    /// The hash of the name of the member that the sender expects at this address, if it expects
+    /// one. A receiver with another name always answers `false` ("not a different cluster").
     name_hash: Option<Vec<u8>>,
 }
 

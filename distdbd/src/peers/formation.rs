@@ -19,9 +19,9 @@ pub(crate) struct ClusterFormationState {
     pub(crate) secret: Option<Verifier>,
     /// `--bootstrap` or `--restore`, if the node runs with one.
     pub(crate) creating_flag: Option<&'static str>,
-    /// Whether the node uses the default data directory, whose name depends on the host name. If
-    /// so, it does not create a cluster while a neighbouring directory holds a node's data, which
-    /// may be its own under a former host name.
+    /// Whether the node uses the default data directory, whose name depends on the host name. After
+    /// a change of host name, the node would start empty, with its old data in a sibling directory.
+    /// So it does not create a cluster while a sibling directory holds a stopped node's data.
     pub(crate) has_default_directory: bool,
     /// A warning from startup: the directory given with `--data-dir` was empty, but a neighbouring
     /// directory holds another node's data.

@@ -24,9 +24,10 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
 /// recover.
 const STALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most unsent bytes that the kernel buffers for a connection: an eighth of a second at 2
-/// Mbit/s. By default it buffers megabytes, which urgent messages can't overtake, and whose
-/// progress can't be seen. Bytes in flight don't count, so a fast link stays full.
+/// The most unsent bytes that the kernel buffers for a peer connection (`TCP_NOTSENT_LOWAT`): an
+/// eighth of a second at 2 Mbit/s. By default the kernel buffers megabytes. Urgent messages would
+/// wait behind them, and the node could not see their progress. Bytes in flight don't count, so a
+/// fast link is not slowed down.
 const UNSENT_BYTES_MAX: u32 = 32 * 1024;
 
 /// Why a connection to another node failed, or was refused.
@@ -92,8 +93,8 @@ struct HandshakeRefusal {
     /// the address of that other process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
-    /// True if the dialling node is refused because of an ordinary removal, and certainly not
-    /// because `distdbd recover` has dropped it. Versions before 0.7.0 never set this.
+    /// True if the refused node was removed by an ordinary membership change. False leaves open
+    /// whether `distdbd recover` has dropped it, since versions before 0.7.0 never set this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rules_out_recovery: bool,
 }
@@ -145,7 +146,8 @@ pub(crate) async fn dial(
     Ok((channel, theirs))
 }
 
-/// Whether the dialler is an agent, according to its first bytes. The bytes stay unread.
+/// Whether an incoming connection comes from an agent rather than from a node. Peeks at the TLS
+/// ClientHello without consuming it.
 pub(crate) async fn announces_agent(stream: &TcpStream) -> Result<bool, HandshakeError> {
     let mut first = [0; 512];
     let length = in_time(async { Ok(stream.peek(&mut first).await?) }).await?;
@@ -202,8 +204,7 @@ impl TlsChannel {
         frame::encode_json(kind, what, &mut bytes);
         let sealed = self.tls.seal(&bytes);
         // Write the frame in chunks, each with its own timeout, so that a slow link fails only if
-        // it stalls. A frame of several chunks gets the longer timeout; only members are sent such
-        // frames.
+        // it stalls. Large frames get a longer timeout per chunk. They are sent only to members.
         let time_max =
             if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
         for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {

@@ -37,8 +37,8 @@ use crate::peers::twin_detection::DuplicateNodeDetector;
 use crate::peers::{PeerInput, SharedPeerState};
 use crate::tls::TlsSession;
 
-/// Frames are combined into one write up to this size. It is limited because urgent messages can't
-/// overtake a write that has filled the socket.
+/// Frames for a peer are combined into one socket write up to this size. Larger writes could delay
+/// urgent messages, which can't overtake a write that has filled the socket.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// A batch of received messages above this size counts as large. Only a few large batches may be
@@ -48,9 +48,9 @@ const LONG_BYTES: usize = 256 * 1024;
 /// The most bytes that one read takes from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The first protocol version that lets a connected member change its address. While a link is up,
-/// a peer with an earlier version refuses handshakes that announce a new address, even for snapshot
-/// transfers. So when this node's address changes, it closes its links to such peers.
+/// The first protocol version in which a member can change its address while it stays connected. An
+/// older peer refuses any handshake with the new address while the old link is up, even one for a
+/// snapshot transfer. So when this node's address changes, it closes its links to older peers.
 const ADDRESS_CHANGE_VERSION: u32 = 4;
 
 /// The driver's end of a connection to a peer. Dropping it closes the connection.
@@ -61,12 +61,14 @@ pub(crate) struct PeerLink {
     pub(crate) serial: u64,
     /// The IP address of this node's end of the connection.
     pub(super) local_ip: Option<IpAddr>,
-    /// The limits that the peer has announced in its greeting.
+    /// The storage limits (such as history size and quota) that the peer announced in its
+    /// handshake, if any.
     pub(super) limits: Option<StorageLimits>,
-    /// Whether the peer has announced in its greeting that it supports incremental repair.
+    /// Whether the peer supports incremental repair of broadcast-mode data, which transfers only
+    /// the keys that differ. The peer announces this in its handshake.
     pub(crate) repairs_incrementally: bool,
-    /// Frames that the next flush writes together. They are collected only while the link has no
-    /// backlog.
+    /// Short frames that are collected so that the next `flush` sends them in one socket write.
+    /// Used only while the link's send queue is empty.
     unflushed: Vec<u8>,
     outgoing: Arc<LinkSender>,
     pub(super) pulses: RoundTripMeter,
@@ -90,16 +92,16 @@ pub(super) struct EncodedPeerMessage<'a> {
 }
 
 impl PeerLink {
-    /// Sends a message, at the next `flush` at the latest. `faults` is `Some` if any link fault is
-    /// active.
+    /// Sends a message to the peer, or buffers it until the next `flush`. `faults` is `Some` only
+    /// while a fault is injected on some link.
     pub(super) fn send(
         &mut self,
         encoded: &mut EncodedPeerMessage<'_>,
         faults: Option<&FaultInjector>,
     ) {
         let EncodedPeerMessage { message, frame, stamp, is_streamed, queued_frame } = encoded;
-        // A large frame goes through the backlog, because only the backlog splits frames into
-        // fragments.
+        // A large frame must go through the send queue, because only the queue splits frames into
+        // fragments. So first flush the frames that were buffered before it.
         let is_long = frame.len() > SHORT_FRAME_BYTES_MAX;
         if is_long {
             self.flush();
@@ -149,7 +151,8 @@ impl PeerLink {
         }
     }
 
-    /// The size of the messages that wait in `lane` of this link's backlog.
+    /// The bytes that are queued for sending to this peer in `lane` (a class of messages with its
+    /// own queue).
     pub(super) fn bytes_in(&self, lane: MessageLane) -> usize {
         self.outgoing.bytes_in(lane)
     }
@@ -263,8 +266,8 @@ impl LinkReader {
                     return;
                 }
             };
-            // Short messages may arrive between the fragments of a large message. They don't count
-            // as a complete delivery, because the large message is still pending.
+            // `has_delivered` stays false while a large message is still arriving in fragments,
+            // even if short messages between those fragments were decoded.
             let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.apply_faults(stamped.messages).await;
@@ -280,8 +283,8 @@ impl LinkReader {
                 }
                 bytes_since_yield += bytes;
                 if bytes_since_yield > LONG_BYTES {
-                    // A member that catches up gets megabytes at once. Yield, so that its clients
-                    // need not wait until all of that is decoded and applied.
+                    // A node that is catching up receives megabytes at once. Yield, so that this
+                    // node's clients need not wait until all of that is decoded and applied.
                     bytes_since_yield = 0;
                     tokio::task::yield_now().await;
                 }

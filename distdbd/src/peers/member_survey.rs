@@ -39,11 +39,13 @@ pub(crate) struct SurveyedExplainRequest {
 pub(crate) struct MemberSurveyor {
     pub(crate) ours: PeerLinkClusterView,
     pub(crate) faults: FaultInjector,
-    /// How long a member has for each step: to connect, to prove its key, and to answer.
+    /// The timeout for each step of querying a member: connecting, the TLS handshake, and its
+    /// answer.
     pub(crate) step_timeout: Duration,
 }
 
-/// How far this node trusts a node that has dialled it and claims to be a member.
+/// A node that has dialled this one and claims to be a member, classified by whether this node
+/// knows it.
 #[derive(Debug)]
 pub(crate) enum InboundPeerTrust {
     /// A node that has authenticated itself with a key that this node knows.
@@ -85,8 +87,9 @@ impl MemberSurveyor {
         }
     }
 
-    /// Asks one member what it knows. `None` if the member does not run at its address: nothing
-    /// listens there, another program or node does, or the process was excluded as a twin.
+    /// Asks one member what it knows about the cluster. Returns `None` if the member is not running
+    /// at its address. That includes finding another program or node there, or a process that was
+    /// excluded for duplicating the member's identity.
     async fn query(&self, member: &Member) -> Option<Response> {
         if self.faults.is_cut_off(&member.name) {
             return None;
@@ -153,8 +156,9 @@ impl MemberSurveyor {
     }
 }
 
-/// Whether the process at `address` closes an empty connection in time. The kernel accepts
-/// connections even for a frozen process, but only a running one closes them, however slow it is.
+/// Tests whether the process at `address` is running, however slowly, rather than frozen. Opens a
+/// connection, sends only EOF, and returns whether the process closes its end in time. A successful
+/// connect would prove nothing, because the kernel accepts connections even for a frozen process.
 pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     let closed = async {
         let mut stream = address::connect(address).await.ok()?;

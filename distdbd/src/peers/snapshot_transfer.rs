@@ -41,9 +41,9 @@ const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
 /// The size of one read or write during a snapshot transfer.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// How often the sender checks that the receiver is still connected, while it waits for the
-/// acknowledgement. That wait has no time limit, because the receiver first reads the whole
-/// snapshot.
+/// After sending a snapshot, the sender waits for the acknowledgement, and checks this often that
+/// the receiver is still connected. The wait has no time limit, because the receiver first has to
+/// load the whole snapshot.
 const ANSWER_POLL: Duration = Duration::from_secs(1);
 
 /// How often the sender of a snapshot reports its progress to the driver.
@@ -193,8 +193,9 @@ impl SnapshotConnection {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
         stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
-        // The sender waits for the snapshot's acknowledgement without a timeout while the peer's
-        // main link is up. TCP keepalives end that wait if only this connection dies.
+        // Enable TCP keepalives. The sender waits for the snapshot's acknowledgement for as long as
+        // its main link to the peer is up. If only this separate connection died, it would
+        // otherwise wait for ever.
         let probes =
             TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;

@@ -48,8 +48,8 @@ use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::link::round_trip::RoundTripMeter;
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// A random id of this process. It tells apart two processes that were started from copies of one
-/// data directory, which may agree in their address and their count of starts.
+/// A random id of this process. It distinguishes two processes that were started from copies of one
+/// data directory. Their node id, their address and their number of restarts may all be equal.
 pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
     LazyLock::new(|| DaemonIncarnationId(rand::random()));
 
@@ -62,8 +62,8 @@ pub(crate) enum DuplicateNodeVerdict {
     /// Undecided: another process is connected with the same identity, but has not yet shown that
     /// it is still running.
     Open,
-    /// Two processes run with the same identity: the connected one, at this address, has answered
-    /// after the other one first dialled.
+    /// Two processes run with the same identity. The proof: the connected process still answered
+    /// after the other one had dialled. The string is the connected process's address.
     Twin(String),
 }
 
@@ -77,9 +77,9 @@ const CALLERS_MAX: usize = 16;
 pub(super) struct DuplicateNodeDetector {
     linked: Option<DaemonIncarnationId>,
     address: String,
-    /// Each other process that has dialled with the peer's identity, and when it first did. On a
-    /// slow link, it may dial several times before the connected process has proven to be running
-    /// too.
+    /// The other processes that have dialled with this peer's identity, each with the time of its
+    /// first call. That time is kept across calls: on a slow link, a process may dial several times
+    /// before the connected one has answered a probe.
     callers: VecDeque<(DaemonIncarnationId, Instant)>,
 }
 
@@ -116,9 +116,9 @@ impl DuplicateNodeDetector {
     }
 }
 
-/// How long a handshake may wait for the check whether the dialling process duplicates a connected
-/// member. This allows for two round-trip probes of the existing link, and is well within the
-/// dialling side's timeout.
+/// When a process dials as a member that is already connected, its handshake waits at most this
+/// long to learn whether both processes are running. That allows for two probes of the existing
+/// link, and is well within the dialling side's timeout.
 const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 
 /// How often a waiting handshake asks the driver whether the dialling process duplicates a
@@ -126,8 +126,9 @@ const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 /// idle.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Checks whether `caller`, which dials as an already linked member, has a twin. Returns the
-/// address of the linked process, if that is proven to be running too.
+/// Checks whether two processes run as the same member: `caller`, which has just dialled, and one
+/// that is already connected. If the connected process proves to be still running, returns its
+/// address.
 pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
     let from = caller.hello.node;
     let process = caller.process;
@@ -193,8 +194,9 @@ async fn mark(directory: Arc<Path>) {
 /// runs. Disconnected members are dialled at the same interval.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts tasks that keep telling the members and seeds that this process still runs, although it
-/// was excluded as a duplicate of a member. Their `health` checks then report it.
+/// Called when this process was excluded from the cluster for duplicating a member's identity.
+/// Starts tasks that keep telling the members and seeds that it still runs, so that their `health`
+/// checks report it.
 pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());
@@ -210,7 +212,8 @@ pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
 }
 
 async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), HandshakeError> {
-    // Earlier versions read this as a request for a report, which is harmless.
+    // Announce the purpose `Report`. Older versions, which don't know the flag `is_excluded`, then
+    // treat this as a harmless request for a status report.
     let ours = shared.view().with_purpose(Purpose::Report);
     let mut channel = TlsChannel::connect(address, &ours).await?;
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {
@@ -223,9 +226,9 @@ async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), Hand
     channel.hear(|_| Ok(())).await
 }
 
-/// Records, for `health` and `explain`, that the sender of the hello `twin` duplicates another
-/// member's identity. Does nothing if that member has been replaced. The caller must have verified
-/// the sender's key.
+/// Records, for `health` and `explain`, that a second process runs with a member's identity. `twin`
+/// is that process's handshake message; the caller must have verified its key. Does nothing if that
+/// member has since been replaced.
 pub(crate) fn note(twin: &Hello, shared: &SharedPeerState) {
     let ours = shared.view.borrow();
     let member = member_of(twin);

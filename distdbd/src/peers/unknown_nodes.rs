@@ -9,9 +9,8 @@ use std::time::Duration;
 use common::cluster::members::Member;
 use tokio::time::Instant;
 
-/// The most nodes that are remembered for having dialled this one without being known to it. An
-/// operator needs only one of them for `--join ID.KEY@HOST:PORT`; the others are kept so that
-/// `explain` can name them.
+/// The most unknown nodes that this node remembers after they have dialled it. `explain` lists
+/// them. One is enough for the operator to reconnect this node, with `--join ID.KEY@HOST:PORT`.
 const STRANGERS_MAX: usize = 16;
 
 /// An unknown node is no longer listed once it has not dialled for this long. A running node dials

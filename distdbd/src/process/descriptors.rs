@@ -17,12 +17,14 @@ const PROBES_MAX: u64 = 32;
 /// The maximum number of connections to the metrics port.
 const SCRAPES_MAX: u64 = 8;
 
-/// The descriptors that are kept from clients. They cover a connection to each member, handshakes,
-/// address checks, snapshot transfers, files, listeners and metrics scrapes.
+/// The number of file descriptors that the node reserves for itself, so that clients can't use
+/// them. They cover a connection to each member, handshakes, address checks, snapshot transfers,
+/// files, listeners and metrics scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The file descriptors that are kept from clients if the process's limit is high. In addition to
-/// [`RESERVED`], this covers the connections that `explain` and `top` open to each member.
+/// The file descriptors that the node reserves for itself if the process's limit is high. In
+/// addition to [`RESERVED`], this covers the connections that `explain` and `top` open to each
+/// member.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// The lowest descriptor limit at which the daemon starts. Below it, connections from clients or
@@ -63,8 +65,8 @@ impl DescriptorLimits {
     }
 
     /// Divides `limit` file descriptors among the kinds of connections. Clients get at least a
-    /// quarter, even if that leaves the node less than [`RESERVED`]: a system with such a low limit
-    /// is assumed to have few members.
+    /// quarter. With a very low limit, that leaves the node fewer than [`RESERVED`] for itself;
+    /// such a system is assumed to have few members.
     fn of(limit: u64) -> Self {
         let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX + AGENT_HANDSHAKES_MAX);
         let spare = reserved.saturating_sub(RESERVED_MAX);

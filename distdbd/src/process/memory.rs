@@ -49,8 +49,9 @@ fn field_bytes(text: &str, name: &str) -> Option<u64> {
     kib.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Shows that the daemon uses more than half of its memory limit. That is a risk, because its usage
-/// may double while it writes a snapshot, or keeps the log for a member that is down.
+/// A measurement in which the daemon used more than half of its memory limit. That is a risk,
+/// because its usage can double: while it writes a snapshot, or while it retains the log for a
+/// member that is down.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MemoryShortage {
     pub(crate) resident_bytes: u64,

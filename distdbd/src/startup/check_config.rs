@@ -64,7 +64,8 @@ fn check_serving(
     directories::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
     socket::check_vacant(socket_path)?;
     access.check()?;
-    // The trace file's directory may be missing if it is one that the daemon creates at its start.
+    // Skip the check of the trace file if its directory does not exist yet, but will be created at
+    // startup, as the data directory, the socket's directory or a parent of those.
     let is_created = |path: &&PathBuf| {
         let parent =
             path.parent().filter(|parent| !parent.as_os_str().is_empty() && !parent.exists());

@@ -104,8 +104,8 @@ impl RecoverArgs {
         let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
         let (snapshot, is_by_clock) = self.survivor_snapshot(node, &survey);
-        // Check in the new snapshot whether causal mode is enabled. The snapshot includes all log
-        // entries, whereas the node may not have applied the last ones.
+        // Take the state of causal mode from the new snapshot, not from the node. The snapshot
+        // reflects the whole log, whereas the node may not have applied its last entries.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         if let Some(objection @ Objection::Unresponsive(_)) = plan.objection()
@@ -155,8 +155,9 @@ impl RecoverArgs {
         )
     }
 
-    /// Builds the snapshot in which this node is the only member. Also returns whether its revision
-    /// was derived from the clock.
+    /// Builds the snapshot for `distdbd recover`, in which this node is the only member. The `bool`
+    /// is true if the new revision was derived from the wall clock, as intended. It is false if the
+    /// clock was wrong or behind the data.
     fn survivor_snapshot(&self, node: Node, survey: &Survey) -> (Snapshot, bool) {
         let above = self.args.revision_above.unwrap_or(0);
         let reached = node.raft_mode().map_or(0, |mode| mode.state().revision).max(above);
@@ -199,12 +200,13 @@ impl RecoverArgs {
     }
 
     /// Whether `objection`, a reason not to recover from this node, makes `distdbd recover` fail.
+    /// That depends on the step of the recovery:
     ///
-    /// - `--apply` fails on every objection, unless `--force` is given.
-    /// - `--plan` without the survivors' log summaries is the first step of a recovery. It fails
-    ///   only on objections that later steps can't resolve.
-    /// - `--plan` with log summaries may run on any node. It tolerates some objections, to show
-    ///   what `--force` would do about them.
+    /// - First `--plan`, without the other survivors' log summaries: fails only on objections that
+    ///   later steps can't resolve, such as a majority that is still there.
+    /// - Second `--plan`, with their log summaries: may run on any node. It tolerates some
+    ///   objections, such as an unresponsive member, to show what `--force` would do.
+    /// - `--apply`: fails on every objection, unless `--force` is given.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
@@ -287,9 +289,9 @@ impl RecoverArgs {
     }
 }
 
-/// Waits up to [`FROZEN_AFTER`] for a sign of life from the members that accept connections, but
-/// have not answered. If none gives one, their processes count as frozen, and all are marked as
-/// lost in `survey`.
+/// Decides whether the members that accept connections, but don't answer, are frozen or just slow.
+/// Waits up to [`FROZEN_AFTER`] for a sign of life from any of them. If none comes, marks them all
+/// as lost in `survey`.
 fn give_up_frozen_members(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
     let names = silent.iter().map(|member| member.name.as_str());

@@ -90,8 +90,9 @@ pub(crate) fn open(
 
 /// Opens a data directory without restoring a backup.
 ///
-/// If `--restore-only` has filled the directory and the node has never run, first advances its
-/// revision to match the current time. Another restore may have used higher revisions meanwhile.
+/// Special case: `--restore-only` has filled the directory earlier, and the node has never run. Its
+/// revision is then derived anew from the wall clock, because another restore may have used higher
+/// revisions in the meantime.
 fn open_existing(
     args: &DaemonArgs,
     path: &Path,
@@ -105,8 +106,8 @@ fn open_existing(
     if !start.storage.is_log_empty().map_err(|error| disk::failure(path, &args.node, error))? {
         return Ok(start);
     }
-    // Pass 0 to skip the extra wait that keeps the new revision well above the backup's.
-    // `--restore-only` has already left that gap.
+    // Pass 0 as the highest revision so far, which skips the extra sleep for getting well above it.
+    // `--restore-only` has already raised the revision well above the backup's.
     let unix_us = startup::unix_us_after_pause(0);
     let revision = snapshot.state.revision;
     snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);

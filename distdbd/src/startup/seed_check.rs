@@ -19,7 +19,9 @@ use crate::tls::NodeTlsIdentity;
 /// How long to wait for the seeds. One that has not answered by then counts as unreachable.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Fails if a node at one of the seeds knows this node's secret, and belongs to a cluster.
+/// Keeps `--restore` from creating a second cluster while the original one still runs. Fails if a
+/// node at one of the `--join` addresses belongs to a cluster, and knows this node's cluster
+/// secret.
 pub(super) fn refuse_live_cluster(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), DaemonError> {
     let Some(secret) = seeds.secret else { return Ok(()) };
     let found = find_cluster(args, &seeds.addresses, secret).map_err(DaemonError::Broken)?;

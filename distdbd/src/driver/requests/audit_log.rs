@@ -16,7 +16,8 @@ use common::ops::trust::Invite;
 use common::protocol::RequestId;
 use tracing::Level;
 
-/// The most characters of keys in one line, so that no client can fill the log with a few requests.
+/// The list of keys in an audit log line is cut off after this many characters, so that a client
+/// can't fill the log with a few requests.
 const KEYS_CHARS_MAX: usize = 256;
 
 /// The most unanswered requests that the audit log remembers in order to log their refusal. A limit
@@ -46,8 +47,8 @@ struct LoggedRequest {
 }
 
 impl AuditLog {
-    /// Logs a request for a change, if the log level includes it. This must precede the change, so
-    /// that the change can't take effect without its line.
+    /// Writes the audit log line for a request that changes something, if the log level includes
+    /// it. Call this before carrying out the request, so that no change takes effect unlogged.
     pub(super) fn on_request(&mut self, node: &Node, id: RequestId, call: &mut Call) {
         let Some(logged) = log(node, call) else { return };
         if self.open.len() >= OPEN_MAX {
@@ -56,7 +57,8 @@ impl AuditLog {
         self.open.insert(id, logged);
     }
 
-    /// Logs the refusal of a request that was logged at level `info`. Other replies are not logged.
+    /// Writes a second audit log line if a request that was logged at level `info` is then refused.
+    /// For any other outcome, logs nothing.
     pub(in crate::driver) fn on_reply(&mut self, id: RequestId, failure: Option<&Failure>) {
         let is_refusal = |failure: &&Failure| match failure.applied {
             Some(applied) => applied == Applied::No,
@@ -79,16 +81,17 @@ impl AuditLog {
     }
 }
 
-/// Writes an audit log line if `call` asks for a change: at level `info` for a permitted
-/// administrative request, and otherwise at level `debug`. Returns the request's details if the
-/// line has level `info`.
+/// Writes an audit log line if `call` requests a change. Permitted administrative requests are
+/// logged at level `info`, and their details are returned. Other changes are logged at level
+/// `debug`, and return `None`.
 fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     let administers = call.request.administers();
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
         return None;
     }
-    // Log a request with an etcd user name as allowed, without checking that user's permissions.
-    // This node may not have applied the Raft entry that grants them yet.
+    // If the request names an etcd user, skip that user's permissions in deciding whether to log it
+    // as allowed. This node's copy of them may be stale: it may not have applied the Raft entry
+    // that grants them yet.
     let is_named = call.request.etcd_user().is_some_and(|user| !user.name.is_empty());
     let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let (uid, user, node) = call.user.as_ref()?.actor.parts()?;
@@ -124,7 +127,8 @@ fn details(request: &Request) -> String {
         }
         return shown;
     }
-    // Log only the secret's id: its full hash is enough to impersonate the cluster.
+    // When a cluster secret is added, log only its id. The request holds the secret's full hash,
+    // with which a reader of the log could impersonate the cluster.
     if let Request::Secrets(params) = request
         && let Some(added) = params.added()
     {

@@ -15,22 +15,24 @@ use common::protocol::RequestId;
 
 use crate::control::ClientInput;
 
-/// The size of one piece of a backup. The event loop needs less than a millisecond to send it.
+/// A backup is streamed to the client in pieces of this size. Sending one occupies the event loop
+/// for less than a millisecond.
 const PIECE_BYTES: usize = 192 * 1024;
 
-/// The most connections with a backup. Each backup keeps values in memory that were overwritten
-/// since it began.
+/// The most client connections that may stream a backup at the same time. Each backup costs memory,
+/// because it holds on to the old values of keys that are overwritten meanwhile.
 const BACKUPS_MAX: usize = 4;
 
-/// How long a backup's state is kept in memory for a client that requests no further piece.
+/// If a client does not request the next piece of its backup within this time, the backup is
+/// abandoned and its memory is freed.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The backups in progress, by connection.
 #[derive(Debug)]
 pub(crate) struct BackupStreams {
     threads: BTreeMap<u64, Sender<(RequestId, BackupEncoderCommand)>>,
-    /// For each client connection, the revision of its last backup. The node keeps the later
-    /// changes, because the client may request them next.
+    /// The revision of each client connection's last backup. Changes after that revision are
+    /// protected from compaction, because the client may request them next.
     revisions: BTreeMap<u64, u64>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
 }
@@ -45,7 +47,8 @@ impl BackupStreams {
         Self { threads: BTreeMap::new(), revisions: BTreeMap::new(), pieces }
     }
 
-    /// Begins a backup. Its first piece is the answer to the request.
+    /// Starts streaming a backup to a client. A background thread encodes it, and sends the first
+    /// piece as the answer to `request`.
     pub(crate) fn begin(
         &mut self,
         request: RequestId,
@@ -143,7 +146,8 @@ impl BackupEncoder {
         Ok(command)
     }
 
-    /// Sends the buffered bytes as one piece, after waiting for the client to request it.
+    /// Waits until the client requests the next piece of the backup, and sends it the buffered
+    /// bytes. `more` is false for the last piece.
     fn send_piece(&mut self, more: bool) -> io::Result<()> {
         while self.request.is_none() {
             let command = self.next_request().map_err(io::Error::other)?;

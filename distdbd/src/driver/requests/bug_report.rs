@@ -21,13 +21,14 @@ use crate::peers::remote_report;
 /// A bug report contains at most this many trace events, and at most this many log lines.
 const LINES_MAX: usize = 200;
 
-/// The most events about links, roles and members that `top` gets.
+/// The most events about changes of peer links, Raft roles and membership that are sent to
+/// `distdbctl top`.
 const STATE_CHANGES_MAX: usize = 32;
 
 /// The most connected Unix users that a bug report lists.
 const USERS_MAX: usize = 50;
-/// A node's report names the programs that are connected to it, for each Unix user. At most this
-/// many processes per user are looked up.
+/// A bug report names the programs that each Unix user has connected to the node. It looks up the
+/// names of at most this many processes per user.
 const PROCESSES_MAX: usize = 20;
 
 /// Log lines in a report are cut to this length.
@@ -60,8 +61,9 @@ impl io::Write for RecentLogLines {
     }
 }
 
-/// The daemon's flags for a bug report, without `--join`. `--secret-file`, and a `--join-file` that
-/// names no file, are omitted too: their values may be secrets by mistake.
+/// Returns the daemon's flags for a bug report, without those that could reveal a secret. `--join`
+/// and `--secret-file` are always omitted. `--join-file` is omitted if no such file exists, since
+/// the operator may have passed a token instead of a path.
 pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
     let join = Vec::new();
     let join_file = args.join_file.clone().filter(|path| path.exists());
@@ -130,9 +132,9 @@ impl Driver {
         Report { report }
     }
 
-    /// Lists the connected unprivileged users, with the names of their programs. These users would
-    /// lose access when the cluster gets its first access rule. Under systemd, the daemon can't
-    /// read the program names.
+    /// Lists the connected Unix users who are not privileged, with the names of their programs. The
+    /// list shows who would be locked out by the cluster's first access rule. Under systemd the
+    /// program names are empty, because the daemon can't read them.
     fn connected_users(&self) -> Vec<Value> {
         let mut users = BTreeMap::new();
         for (user, peer) in self.clients.unprivileged_users() {

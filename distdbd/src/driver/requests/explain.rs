@@ -22,8 +22,8 @@ const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 /// every running member has had time to connect to it.
 const START_TIME: Duration = Duration::from_secs(2);
 
-/// The most `explain` requests that wait for a survey. Further ones are answered from this node's
-/// own knowledge.
+/// The most `explain` requests that may wait while this node queries the other members. Further
+/// requests are answered at once, from what this node knows itself.
 const WAITING_MAX: usize = 256;
 
 /// The `explain` requests that wait for a survey of the other members. They share one survey, so
@@ -31,7 +31,8 @@ const WAITING_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct PendingExplainRequests {
     waiting: usize,
-    /// The members' answers so far. The channel closes when the survey is complete.
+    /// What the other members have answered so far to this node's queries for `explain`. The
+    /// channel closes when all queries have ended.
     survey: Option<watch::Receiver<Survey>>,
 }
 
@@ -43,8 +44,8 @@ impl Driver {
             && self.pending_explains.waiting < WAITING_MAX
     }
 
-    /// Answers an `explain` after a survey of the other members. It waits for at most half of
-    /// `timeout`, which leaves time to answer.
+    /// Queries the other members in the background, and then has the `explain` request answered.
+    /// Waits for them at most half of the request's `timeout`, so that the answer is still in time.
     pub(super) fn explain_later(
         &mut self,
         id: RequestId,

@@ -20,8 +20,9 @@ use crate::join::discovery::PendingClusterInit;
 const INIT_TIME: Duration = Duration::from_secs(120);
 
 impl Driver {
-    /// Asks the discovery task to create a cluster, and returns `None`, since the answer comes
-    /// later. A node that has a cluster replies at once.
+    /// Handles `init`, the request to create a cluster. If this node already has a cluster, replies
+    /// at once. Otherwise passes the request to the background task that finds or creates the
+    /// cluster, and returns `None`; the reply comes later.
     pub(super) fn init(
         &self,
         id: RequestId,
@@ -88,8 +89,8 @@ impl Driver {
         Some(Fact { what: "flags".to_owned(), is, ok: false })
     }
 
-    /// A warning if the cluster does not accept this member's `--secret-file`, so that it could not
-    /// join again.
+    /// Returns a warning if the cluster does not accept the secret in this member's
+    /// `--secret-file`. The node could not join again with that secret.
     fn secret_warning(&self) -> Option<String> {
         let id = self.peers.shared().formation.secret.filter(|_| self.node.is_ready())?.id();
         let next = match self.node.invitations().get(id) {

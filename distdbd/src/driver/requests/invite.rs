@@ -27,18 +27,18 @@ pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     *verifier = proof::verifier(&secret);
-    // Clear the ids by which a retried request is recognised. The secret is not stored, so a retry
-    // could not be given the first reply again.
+    // Turn off the deduplication of retries for this request. A retry would have to get the same
+    // join token, but the token's secret is never stored.
     call.tag = None;
     call.once = None;
     Some(secret)
 }
 
-/// Builds the reply that gives a client the join token for a new invitation. `index` is the log
-/// index at which the invitation was stored.
+/// Builds the reply that gives a client the join token for a new invitation. `index` is the Raft
+/// log index at which the invitation was stored.
 ///
-/// The token also lists `better_addresses`, for machines that can't reach the members' advertised
-/// addresses.
+/// The token lists the advertised addresses of some members. `better_addresses` are added as
+/// alternatives, for machines that can't reach those.
 pub(crate) fn reply(
     invitation: InvitationId,
     index: u64,

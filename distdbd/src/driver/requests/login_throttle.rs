@@ -10,14 +10,17 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// After this many failed etcd logins, only one attempt per [`INTERVAL`] is checked. The etcd
-/// gateway limits each client address to half of this allowance, so that one address can't lock out
-/// the others.
+/// The number of failed etcd logins that are allowed in a burst. After that, only one attempt per
+/// [`INTERVAL`] is checked.
+///
+/// The etcd gateway has its own limit per client address. That limit is half of this one, so that
+/// one address can't lock out the others.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Rate-limits failed etcd logins. The key is the caller (a Unix user or an agent's role) and the
-/// etcd user name. The value is the time at which their failed logins no longer count.
+/// Rate-limits failed etcd logins, with a leaky bucket for each pair of caller and etcd user name.
+/// A caller is a Unix user or an agent's role. The map's value is the time at which the bucket is
+/// empty again.
 ///
 /// Only existing etcd users are tracked, which bounds the map's size.
 #[derive(Default)]
@@ -32,7 +35,8 @@ impl LoginThrottle {
         else {
             return Ok(());
         };
-        // Don't throttle a caller who is denied anyway: the limit would reveal which users exist.
+        // Don't throttle a caller who may not send this request at all. Only logins of existing
+        // etcd users are throttled, so the caller could learn which users exist.
         let is_limited = node.permit(&mut call.clone()).is_ok() && !is_gateway(node, call);
         let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());
@@ -50,9 +54,9 @@ impl LoginThrottle {
     }
 }
 
-/// Whether the caller is this member's own etcd gateway. Its logins are not throttled here, because
-/// it throttles each client address itself. One limit shared by all its clients would lock users
-/// out.
+/// Whether the caller is the etcd gateway of this member, which relays the logins of many clients.
+/// It is exempt from throttling, because it throttles each client address itself. With one limit
+/// for all of them, one client could lock out the rest.
 fn is_gateway(node: &Node, call: &Call) -> bool {
     let announcement = Call::new(Request::MemberUrls(MemberUrls::new(Vec::new())));
     node.permit(&mut Call { user: call.user.clone(), ..announcement }).is_ok()

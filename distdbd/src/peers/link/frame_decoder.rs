@@ -7,12 +7,12 @@ use common::sizes::FRAME_BYTES_MAX;
 
 use crate::peers::LamportStampedMessages;
 
-/// Collects the messages that have arrived since the last batch went to the driver.
+/// Decodes the frames that arrive from a peer, and collects their messages into a batch for the
+/// event loop.
 #[derive(Default)]
 pub(super) struct PeerFrameDecoder {
-    /// The messages decoded so far, with the sender's Lamport clock. This is kept between reads,
-    /// because the frame with the clock may arrive long before the message that follows it is
-    /// complete.
+    /// The messages decoded so far, with the sender's Lamport clock. The clock comes in a separate
+    /// frame ahead of a message, so it must be kept across reads until that message is complete.
     stamped: LamportStampedMessages,
     /// The size of the frames of the messages in `stamped`.
     bytes: usize,
@@ -46,8 +46,8 @@ impl PeerFrameDecoder {
         self.reassembly.is_begun()
     }
 
-    /// Decodes the reassembled fragments. They may hold two frames, because a heartbeat is queued
-    /// together with its pulse.
+    /// Decodes the frames in `frames`, which were reassembled from fragments. There may be two: a
+    /// heartbeat is queued as one unit with the timestamp frame that measures round trips.
     fn add_reassembled(&mut self, mut frames: &[u8]) -> Result<(), FrameError> {
         while !frames.is_empty() {
             let frame = frame::decode(frames, FRAME_BYTES_MAX)?.ok_or(FrameError::Payload)?;

@@ -13,12 +13,13 @@ use tokio::time::Instant;
 /// well within any useful election timeout.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// If a peer pauses in the middle of a frame, it still counts as alive for as long as its link
-/// needs to transfer this many bytes: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
+/// The assumed size of the network's queues, which a resent packet must pass. A peer that pauses in
+/// the middle of a frame counts as alive for as long as its link needs to transfer this many bytes:
+/// 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
 const QUEUE_BYTES: u32 = 512 * 1024;
 
-/// A link's speed is estimated as bytes received divided by time waited. A small sample is
-/// unreliable, so the byte count is raised to at least this value.
+/// A link's speed is estimated as bytes received divided by time waited. If fewer bytes than this
+/// were received, this number is used instead, because a small sample is unreliable.
 const SAMPLE_BYTES_MIN: u32 = 64 * 1024;
 
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -44,9 +45,11 @@ struct IncompleteFrame {
 }
 
 impl FrameReceiveProgress {
-    /// Call this before each read from the socket. `is_incomplete` says that a frame has partly
-    /// arrived. `has_delivered` says that messages were just passed to the driver and no fragmented
-    /// message is pending, so the driver knows that the peer is alive.
+    /// Records that the reader is about to wait for more bytes from the socket.
+    ///
+    /// - `is_incomplete`: part of a frame has arrived.
+    /// - `has_delivered`: messages were just passed to the event loop, and no fragmented message is
+    ///   pending. This counts as notifying the event loop that the peer is alive.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
         let notified_at =
             self.awaited.filter(|_| !has_delivered).map_or(now, |frame| frame.notified_at);

@@ -21,8 +21,9 @@ pub(crate) struct PeerLinkTimings {
     /// How long the peer's current or recent fsync has taken, as the peer reports it; see
     /// [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
-    /// The peer's fsync duration, if it is higher than in the peer's previous report. That suggests
-    /// that the fsync is still running.
+    /// How long the peer's current fsync has been running. An fsync counts as still running if the
+    /// duration that the peer reports has grown since its previous report; otherwise this is
+    /// `None`.
     pub(crate) running_sync: Option<Duration>,
     /// For how long the queue of messages to the peer has not drained.
     pub(crate) sending: Duration,
@@ -87,9 +88,9 @@ impl RoundTripMeter {
         let Some((echoed, held)) = pulse.echo_us else { return };
         self.echoed = self.echoed.max(Some(echoed));
         self.unanswered.take_if(|sent| *sent <= echoed);
-        // Measure from the echoed timestamp, excluding the time `held` that the peer kept it. If a
-        // later timestamp is still not echoed, the round trip is at least as long as the wait for
-        // that echo.
+        // The round trip is the time since this node sent `echoed`, minus the time `held` that the
+        // peer waited before echoing it. If a later timestamp has been waiting even longer for its
+        // echo, use that wait instead.
         let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
         let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
         self.round_trips = [self.round_trips[1], Some(took)];

@@ -22,12 +22,13 @@ use crate::peers::link::backlog::{LinkBacklog, MessageLane, QueuedFrame};
 use crate::peers::link::busy_time::LinkBusyTime;
 use crate::tls::TlsSession;
 
-/// A link is closed if more than this many bytes are queued for it. Flow control normally keeps the
-/// queue far smaller; only deleting a prefix in broadcast mode can queue this much.
+/// The connection to a peer is closed if its send queue exceeds this many bytes. Flow control
+/// normally keeps the queue far smaller. Only the deletion of a whole key prefix in broadcast mode
+/// can queue this much.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// With an injected bandwidth limit, a timer paces the writes. If the timer fires late, the next
-/// write compensates for at most this much of the delay.
+/// When fault injection limits the bandwidth, a timer paces the writes. If the timer fires late by
+/// less than this, the next write is scheduled earlier to make up for it.
 const TIMER_LATENESS_MAX: Duration = Duration::from_millis(20);
 
 /// The sending half of a link, which the driver and the link's writer task share. The socket is
@@ -126,8 +127,9 @@ impl LinkSender {
         self.work.notify_one();
     }
 
-    /// Queues a message, and immediately writes as much as the socket accepts. So messages stay
-    /// queued, and may overtake each other, only while the socket is full.
+    /// Adds a message to the send queue, and at once writes as much as the socket accepts. Messages
+    /// therefore wait in the queue only while the socket is full. Only then can an urgent message
+    /// overtake others.
     fn push(&self, state: &mut LinkSenderState, queued_frame: QueuedFrame) {
         let time_slices = state.backlog.time_slices_of(queued_frame.length());
         state.backlog.push(queued_frame);
