@@ -151,7 +151,7 @@ pub enum Verdict {
     Create,
     /// This node requests to join the cluster, at one of these addresses.
     Join(ClusterId, Vec<String>),
-    /// Query the other nodes again soon, because this node or another is about to create the
+    /// Query the other nodes again soon, because this node or another is trying to create the
     /// cluster.
     Repeat,
     Wait(BootstrapWaitReason),

@@ -13,9 +13,9 @@ use crate::term::Index;
 /// this amount if the wall clock is wrong; normally the new revision is derived from that clock.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
-/// A number that tells whether a Raft log has been through `distdbd recover`. Each recovery
-/// advances the log index by at least 2^31. The generation is the last index divided by 2^31, so
-/// each recovery raises it.
+/// A number that distinguishes a Raft log from before a `distdbd recover` from a log after it. It
+/// is the log's last index divided by 2^31. Each recovery advances the index by at least 2^31, and
+/// so raises the generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);

@@ -327,8 +327,9 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // An agent's key may use each invitation only once. Otherwise a revoked agent, which
-            // still has the invitation's token in its settings, could simply enrol again.
+            // An agent's key may use each invitation only once, unless the agent returns after it
+            // expired or was replaced. Otherwise a revoked agent, which still has the invitation's
+            // token in its settings, could simply enrol again.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }

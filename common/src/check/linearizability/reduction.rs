@@ -275,8 +275,8 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
         // Look for a block that must both precede and follow `block`. The first `before` blocks
-        // must precede it: each has an operation that returned before one of `block`'s began. The
-        // next line checks the reverse for any of them.
+        // must precede it: each has an operation that returned before one of `block`'s began. Then
+        // check whether any of those must also follow `block`.
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

@@ -83,8 +83,8 @@ struct VisitedStates {
 
 impl VisitedStates {
     /// Records a partial linearization as visited. Returns `false` if the search can skip it,
-    /// because an earlier visit reached the same state at no higher cost. The cost is the number of
-    /// unanswered puts, and of unanswered deletes, that are assumed to have taken effect.
+    /// because an earlier visit reached the same state using no more unanswered puts and no more
+    /// unanswered deletes.
     fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {

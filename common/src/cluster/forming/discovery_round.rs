@@ -28,8 +28,9 @@ pub struct Round {
 /// Where an address to contact during cluster discovery came from. The variants are ordered by how
 /// much an answer from that address is needed before this node creates a cluster:
 ///
-/// - `InitialMember`: a node in `--initial-members`. Silence at this address alone blocks nothing.
-/// - `Seed`: an address from `--join`. Its silence blocks `init`.
+/// - `InitialMember`: a node in `--initial-members`. Automatic creation needs an answer from that
+///   node, but not necessarily at this address.
+/// - `Seed`: an address from `--join`. Its silence blocks `init` without `--force`.
 /// - `Candidate`: a node that tries to create the cluster. Its silence also blocks automatic
 ///   creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

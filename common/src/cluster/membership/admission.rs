@@ -171,7 +171,7 @@ impl Membership {
 
     /// Saves a membership change that another node has made, and forwards it to all peers.
     ///
-    /// With SWIM-style probing, the change is only saved. Its originator then delivers it to all
+    /// With SWIM-style probing, the change is not forwarded. Its originator then delivers it to all
     /// members, and each probe detects member lists that still differ.
     fn pass_on_members(&mut self) {
         if self.is_probed {

@@ -27,8 +27,8 @@ pub(super) enum PendingProbeMessage {
     Question,
 }
 
-/// Whom this node has told that a peer is late in answering a probe: nobody, a few `Helpers`, or
-/// all members. The helpers are asked to probe the peer too, as in SWIM's indirect probes.
+/// Which members have been notified that a peer is late in answering this node's probe. `Helpers`
+/// are a few members that are asked to probe the peer too, as in SWIM's indirect probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SuspicionSpread {
     Nobody,
@@ -62,8 +62,9 @@ pub(super) struct ProbedLink {
     /// counting the failure detector's own traffic. A long series shows that the peer sends
     /// regularly, so it is probed as soon as it stops.
     traffic_run: Option<(Time, Time)>,
-    /// When the last probe, or answer to a probe, arrived from the peer. The failure detector takes
-    /// turns among peers, and probes next the one for which this time is oldest.
+    /// When the last probe, or answer to a probe, arrived from the peer. Only these messages carry
+    /// the peer's replication state, so the rotation through all peers picks the peer for which
+    /// this time is oldest.
     exchanged: Time,
     open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
