@@ -115,8 +115,8 @@ pub enum Outcome {
         /// The index of the log entry that requested the mode change.
         change: u64,
     },
-    /// An invitation to join the cluster was created: its id, and the index of the log entry that
-    /// created it.
+    /// An invitation for a new member or for agents was created: its id, and the index of the log
+    /// entry that created it.
     Invited(InvitationId, u64),
     Withdrawn(InvitationId),
     /// The access rules were changed.

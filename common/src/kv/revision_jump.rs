@@ -50,9 +50,9 @@ const LONG_REVISION_MIN: u64 = 1_000_000_000_000_000;
 /// the wall clock.
 const GAP_MIN: u64 = 1_000_000;
 
-/// If this many consecutive revisions changed no key, they count as skipped by a restore or a
-/// recovery. A restore or a recovery that can't trust the wall clock skips at least twice as many,
-/// so its jump is always recognised.
+/// A revision counts as skipped by a restore or a recovery if the next change of a key is at least
+/// this many revisions later. A restore or a recovery that can't trust the wall clock skips at
+/// least twice as many.
 const FIXED_GAP_MIN: u64 = 1 << 30;
 
 /// A restore or a recovery derives its new revision from the wall clock, and may have to wait until
@@ -102,8 +102,8 @@ pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
 /// normally the Unix time in microseconds, `unix_us`. If that time is implausible or below `least`,
 /// the index is `least` plus a pseudo-random offset.
 ///
-/// An index that is ahead of the clock does no harm. Lease ids are derived from it, but they only
-/// have to be unique, not ascending.
+/// Unlike a revision, the index may be ahead of the clock: the lease ids that are derived from it
+/// only have to be unique.
 pub fn index_from(least: u64, unix_us: u64) -> u64 {
     let is_usable = unix_us >= least && PLAUSIBLE_US.contains(&unix_us);
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }

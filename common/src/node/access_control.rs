@@ -184,7 +184,7 @@ impl Node {
     }
 
     /// Returns `true` if the etcd user `user` exists, and `hash` is not the hash of its password.
-    /// Returns `false` for a user that this node does not know.
+    /// Returns `false` if this node does not know the user, or if authentication is disabled.
     #[doc(hidden)]
     pub fn is_wrong_password(&self, user: &str, hash: &str) -> bool {
         self.raft_mode
@@ -210,9 +210,9 @@ impl Node {
     fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // Allow deletes, because a full disk may be why this node can't apply entries. Only its own
-        // clients can then free space, by deleting causal keys. This applies only to local Unix
-        // users, and only if no access rule names a local user or group.
+        // Allow deletes outside raft mode, because a full disk may be why this node can't apply
+        // entries. Only its own clients can then free space, by deleting causal keys. This applies
+        // only to local Unix users, and only if no access rule names a local user or group.
         let frees_space = matches!(request, Request::Delete(_))
             && !raft_mode.state().rules.has_local()
             && !user.is_role();

@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    /// Proposes a Raft log entry that registers an agent (a non-member node that relays clients'
+    /// Proposes a Raft log entry that enrols an agent (a non-member node that relays clients'
     /// requests). Does nothing if there is no leader. Public only for backward compatibility; new
     /// code passes `Input::Enrol`.
     #[doc(hidden)]

@@ -87,8 +87,8 @@ impl Node {
 
     /// Builds a snapshot from which this node can restart as a one-member cluster, after the
     /// majority is lost (see [`Self::into_survivor`]). The revision and the log index jump ahead,
-    /// to values derived from the Unix time `unix_us`. If that time is unusable, such as 0, they
-    /// jump by a fixed gap instead.
+    /// to values derived from `unix_us`, the Unix time in microseconds. If that time is implausible
+    /// or yields too low a value, they jump by at least `RECOVERY_GAP` instead.
     pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);

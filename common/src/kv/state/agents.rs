@@ -24,9 +24,9 @@ impl State {
         Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
     }
 
-    /// Registers an agent (a non-member node that relays clients' requests), or renews its
-    /// registration. `replaced` is set if it takes over the name of a long-absent agent, and is the
-    /// log index at which that old agent registered.
+    /// Enrols an agent (a non-member node that relays clients' requests), or renews its enrolment.
+    /// `replaced` is set if it takes over the name of a long-absent agent, and is the log index at
+    /// which that old agent enrolled.
     pub(super) fn enrol_agent(
         &mut self,
         request: &AgentEnrolRequest,
@@ -72,9 +72,9 @@ impl State {
         };
         let leases = self.leases.iter().filter(|(_, lease)| is_held(lease));
         let leases = leases.filter_map(|(id, lease)| Some((id, agent_of(lease.owner.as_ref()?)?)));
-        // Keep only the leases of agents that the restored backup lists; the other agents had been
-        // revoked. Exception: backups from earlier releases list no agents, so an empty list keeps
-        // all leases.
+        // Extend only the leases of agents that the restored backup lists; the other agents had
+        // been revoked. Exception: backups from earlier releases list no agents, so an empty list
+        // excludes no lease.
         let names_none = self.agents.awaited_count() == 0;
         let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;

@@ -77,7 +77,7 @@ impl State {
         let Ok(mut bounds) = bounds_of(&scan.span) else {
             return scan.revision.map_or(0, |_| PAST_READ_COST);
         };
-        // A `count_only` scan also visits the binary (non-UTF-8) keys, to report how many it
+        // A `count_only` scan also visits the binary (non-text) keys, to report how many it
         // omitted. So include those keys in its cost.
         bounds.is_text_only &= !scan.count_only;
         let KeyMapSubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);

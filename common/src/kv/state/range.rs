@@ -85,9 +85,9 @@ impl State {
         Box::new(merge(existing, deleted.map(|(key, _)| key), false).map(|(key, _)| key))
     }
 
-    /// Whether a text-only scan of `span` might skip binary (non-UTF-8) keys. That is so if the
+    /// Whether a text-only scan of `span` might skip binary (non-text) keys. That is so if the
     /// range contains a binary key, either now or at a revision that is still in the history.
-    /// Always `false` if `span` includes binary keys.
+    /// Always `false` if `span` selects binary keys too.
     pub(super) fn may_omit(&self, span: &Span) -> bool {
         let Some(texts) = bounds_of(span).ok().filter(|bounds| bounds.is_text_only) else {
             return false;

@@ -29,8 +29,8 @@ use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 use crate::ops::watching::EventKind;
 use crate::value::Value;
 
-/// Limits a transaction's work: it may examine at most this factor times the number of keys in the
-/// store. All later writes wait while a transaction runs.
+/// A transaction may examine this many times as many keys as the store has, or `LOOKS_MIN` keys if
+/// that is more. The limit exists because all later writes wait while a transaction runs.
 const LOOKS_PER_KEY: u64 = 4;
 
 /// A transaction may always examine this many keys, however small the store is.
@@ -354,9 +354,9 @@ fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a
     })
 }
 
-/// Whether `step` can still fail once its transaction is executing. Only a plain put can't, because
-/// puts are validated beforehand. Other puts can: for example, an earlier step may delete a key
-/// with a TTL, and so end the lease that the put names.
+/// Whether `step` can still fail once its transaction is executing. Puts are validated beforehand,
+/// but only those that need neither a lease nor the key's old item are safe. For example, an
+/// earlier step may delete a key with a TTL, and so end the lease that a put names.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()

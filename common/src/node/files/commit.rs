@@ -10,8 +10,8 @@ use crate::{causal, raft};
 /// The payload of one frame (entry) of the write-ahead log: at most one record each from Raft and
 /// from causal mode. `R` and `C` are references when writing, and owned records when reading.
 ///
-/// If Raft has nothing new to save, `raft` repeats its current term and vote. So old frames can be
-/// deleted without losing the vote.
+/// If Raft has nothing new to save, `raft` repeats the last saved term and vote, if any. So old
+/// frames can be deleted without losing the vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WalCommitRecords<R, C> {
     pub(super) raft: Option<R>,
