@@ -242,9 +242,9 @@ pub enum Event {
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
-    /// Broadcast mode: the wall clock shows an implausible year. A restarted node normally advances
-    /// its Lamport clock to the wall clock, so that its new writes win over older ones. This node
-    /// could not do so.
+    /// Broadcast mode: the wall clock shows an implausible year, so this node can't raise its
+    /// Lamport clock from it. A node does that after a restart with a member absent, so that its
+    /// new writes win over older ones.
     ImplausibleWallClock { unix_us: u64 },
     /// A detailed event of broadcast mode (Lab 1), only for traces.
     #[serde(untagged)]

@@ -219,10 +219,10 @@ impl Node {
 
     /// Checks whether a `mode set` request may switch `prefix` to the replication mode in `rule`.
     ///
-    /// Keys that exist in the old mode would become invisible, so the prefix must have none. In
-    /// causal and broadcast mode, any member may hold keys that the others lack. So all members
-    /// must be connected: each will have to confirm, through the Raft log, that it has none. Keys
-    /// in raft mode are not checked here; raft mode does that itself.
+    /// The switch must not affect existing keys, which would become invisible. In causal and
+    /// broadcast mode, any member may hold keys that the others lack. So all members must be
+    /// connected: each will have to confirm, through the Raft log, that it has no affected keys.
+    /// Keys in raft mode are not checked here; raft mode does that itself.
     fn check_mode_set(&self, prefix: &str, rule: Rule) -> Result<(), Failure> {
         self.check_raft()?;
         if prefix.is_empty() {

@@ -220,8 +220,8 @@ impl Node {
             let message = "the watched keys have changed mode";
             let failure = Failure::new(ErrorCode::ModeMismatch, message);
             let failure = failure.with_hint("start a new watch");
-            // Tell the client at which raft-mode revision this watch ended, so that it can start a
-            // new watch there without missing a change.
+            // Tell the client at which raft-mode revision this watch ended. A new watch in raft
+            // mode can start there without missing a change.
             let was_raft = watch.modes[0] == Mode::Raft;
             let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
             if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {

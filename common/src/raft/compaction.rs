@@ -352,8 +352,8 @@ impl Raft {
     /// Raft's entries keep them from being deleted.
     ///
     /// If Raft has few entries after its snapshot, it rewrites them at the end of the log. Unlike a
-    /// snapshot, that also works for uncommitted entries. If it has many, it requests a new
-    /// snapshot.
+    /// snapshot, that works even without a majority to commit them. If it has many, it requests a
+    /// new snapshot.
     pub(super) fn release_old_segments(&mut self, effects: &mut Effects) {
         if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
@@ -395,9 +395,9 @@ impl Raft {
                 self.configurations.append(Index(index), *later);
             }
         }
-        // Update `unsaved.from`, the first log index that still has to be written. Skip the entries
-        // that the snapshot covers, since it is on the disk. Never move it further back: entries
-        // that are already saved must not go missing.
+        // Update `unsaved.from`, the first log index that still has to be written. The snapshot is
+        // on the disk, so skip the entries that it covers. Later entries keep their status: those
+        // that were already saved must never go missing.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
         self.limit_durable_to(end);

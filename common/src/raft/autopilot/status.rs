@@ -21,8 +21,9 @@ pub(in crate::raft) struct MemberStatus<'a> {
     pub(in crate::raft) has_passed_trial: bool,
 }
 
-/// A member's current role: leader, voter or non-voter. The order of the variants breaks ties when
-/// voters are chosen, so a current voter is preferred to an equally good non-voter.
+/// A member's current role: leader, voter, or a non-voter that may or may not be promoted. The
+/// order of the variants breaks ties when voters are chosen, so a current voter is preferred to an
+/// equally good non-voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Seat {
     Leader,
