@@ -50,7 +50,7 @@ impl<T: Copy + Ord> AckLatency<T> {
     }
 
     /// Records that the member has acknowledged all entries (or heartbeats) up to `reached`. Only
-    /// one of them is timed at once; if that one is now acknowledged, returns its latency.
+    /// one is timed at a time; if that one is now acknowledged, returns its latency.
     pub(super) fn on_stored(&mut self, now: Time, reached: T) -> Option<Duration> {
         let (_, since) = self.timed.take_if(|(timed, _)| *timed <= reached)?;
         self.last = now.since(since);

@@ -206,9 +206,9 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            // A node that must not become a voter (`--observer`) reports "catching up" at best.
-            // That keeps the leader from promoting it, because only members that have caught up are
-            // promoted.
+            // While the configuration does not record this node's `--observer` flag, the node may
+            // have to report "catching up" at best. That keeps the leader from promoting it,
+            // because only members that have caught up are promoted.
             let least = if self.avoids_promotion() {
                 MemberProgress::CatchingUp
             } else {

@@ -127,8 +127,8 @@ impl Raft {
     /// that rely on that state must wait for it. Call this after a flush; `is_postponed` means that
     /// the flush could not save, because an earlier sync was still running.
     ///
-    /// Otherwise, unsaved changes are ignored. The flush made them after saving, and none of its
-    /// messages relies on them.
+    /// If `is_postponed` is false, unsaved changes are ignored. The flush made them after saving,
+    /// and none of its messages relies on them.
     pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
             return AwaitedSyncGroup::Next;

@@ -340,8 +340,8 @@ impl Raft {
     }
 
     /// At the leader: handles a member's report that it is still receiving a long message. If the
-    /// member lags and gets its entries relayed over a congested link, the leader picks another
-    /// member to relay them.
+    /// member lags because the node that relays the log to it has a congested link, the leader
+    /// picks another node to relay it.
     pub(in crate::raft) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };

@@ -121,9 +121,9 @@ impl Raft {
         self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
     }
 
-    /// Whether the stopping voter `member` must keep running, because the cluster would lose its
-    /// majority unless other members are promoted first. Stays true until that change of the voters
-    /// is committed.
+    /// Whether the stopping voter `member` must keep running for a change of the voters. Either the
+    /// shutdowns would leave no healthy majority, or a demoted voter has yet to be replaced. Stays
+    /// true until that change is committed.
     fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
             members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
