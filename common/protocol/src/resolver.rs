@@ -93,8 +93,8 @@ impl Resolver {
         }
     }
 
-    /// Returns whether readers see exactly the value of the write with the id `dot`. That write
-    /// must be the one that this resolver picks among the key's concurrent `versions`.
+    /// Returns whether readers see exactly the value of the write with the id `dot`, when this
+    /// resolver is applied to a key's concurrent `versions`.
     pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }

@@ -36,8 +36,8 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
 /// The maximum length of a request line. It has room for two values in base64, as in a put with
-/// `if_value`, plus keys and options. One value may have the maximum length, and the other
-/// [`VALUE_BYTES_MAX`].
+/// `if_value`, plus keys and options. One value may have `RAFT_VALUE_BYTES_MAX` bytes, and the
+/// other [`VALUE_BYTES_MAX`].
 pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The maximum JSON length of a value of [`VALUE_BYTES_MAX`]. This is the length of its base64,

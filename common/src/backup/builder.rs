@@ -63,7 +63,7 @@ pub struct Source {
     /// this revision on. `None` for a backup without history.
     pub floor: Option<u64>,
     /// The index of the last Raft log entry that the source cluster had applied. Lease ids are
-    /// derived from log indexes, so a restored cluster starts far above this one.
+    /// derived from log indexes, so a restored cluster starts at a far higher index.
     pub index: u64,
     /// The owner of all leases. If the cluster has access rules, only administrators can use a
     /// lease that has no owner.

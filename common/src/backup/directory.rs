@@ -162,7 +162,8 @@ impl BackupChainProgress {
 ///
 /// # Errors
 ///
-/// Fails if a needed file is damaged or can't be opened, or if the backups don't cover `until`.
+/// Fails if a needed file is damaged or can't be opened, or if `until` selects no single state. A
+/// time in a gap or after the end is not an error: it selects the last state before it.
 pub fn restore_from<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,

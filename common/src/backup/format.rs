@@ -148,8 +148,9 @@ pub(super) struct BackupSectionMetadata {
     /// `others` covers the keys in causal and broadcast mode.
     pub(super) tables: u64,
     pub(super) others: u64,
-    /// The time since the node last took or checked for an incremental backup, by a monotonic
-    /// clock; `None` if unknown. All changes in this backup happened within that time.
+    /// The time since the node last took or checked for a backup for the same client, by a
+    /// monotonic clock; `None` if unknown. The node applied all changes in this incremental backup
+    /// within that time.
     pub(super) interval_ms: Option<u64>,
     /// Whether the node made this backup without consulting a quorum, so that it may lack committed
     /// writes.

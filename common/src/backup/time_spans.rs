@@ -2,11 +2,11 @@
 
 use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
-/// A longer interval between two consecutive restore points may mean that the clock jumped ahead,
-/// though the cluster may just have been idle.
+/// If two consecutive restore points are further apart than this, either the cluster was idle or
+/// the clock jumped ahead.
 ///
-/// The jump is confirmed if the backup later resumes, after a gap, at a time inside that interval.
-/// The gap is then reported from the start of the interval.
+/// The jump is confirmed if the backup later resumes, after a gap, at a time between those two
+/// points. The gap is then reported from the earlier point.
 const LEAP_MS: u64 = 2_000;
 
 /// Whether two consecutive restore points are more than [`LEAP_MS`] apart, which may mean that the

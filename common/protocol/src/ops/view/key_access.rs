@@ -16,8 +16,8 @@ pub struct KeyAccess<'a> {
     pub action: Action,
     /// Whether the answer contains the keys or their values.
     pub returns: bool,
-    /// Whether the client can learn something about these keys from the reply, such as whether a
-    /// condition on them held. Always true if the reply contains the keys (`returns`).
+    /// Whether the reply reveals the contents of these keys, if only by saying whether a condition
+    /// on them held. Always true if the reply contains the keys (`returns`).
     pub reveals: bool,
     /// Whether the access treats the values as numbers, as `incr` and a numeric condition do.
     pub is_numeric: bool,
