@@ -47,8 +47,8 @@ pub enum RepairMessage {
 /// id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RepairChunkId {
-    /// Identifies one transfer of keys from a peer. The fetching node increments this number for
-    /// each new transfer.
+    /// Identifies one transfer of keys from a peer. The fetching node increments this number each
+    /// time it requests a first chunk.
     pub session: u64,
     /// The position of the chunk within its transfer of keys, counted from 0.
     pub chunk: u64,

@@ -23,8 +23,8 @@ use crate::time::Time;
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
 
 /// How many election timeouts a node waits for a silent peer to which it has sent a repair chunk.
-/// Only one chunk may be in flight, so other peers' repairs are blocked until then. Each poll from
-/// the peer restarts the wait.
+/// Only one chunk may be in flight, so other peers' repairs are blocked until then. A poll from the
+/// peer restarts the wait, up to the limit set by `BYTES_PER_TIMEOUT_MIN`.
 const SILENT_TIMEOUTS_MAX: u32 = 2;
 
 /// The slowest acceptable delivery of a repair chunk, in bytes per election timeout. A slower chunk

@@ -34,8 +34,9 @@ pub(in crate::causal) struct WalRecordAwaitingFsync {
 /// no trace there.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct WalRecordSideEffects {
-    /// Whether this WAL record may remove keys: it has a change other than a put. A removal leaves
-    /// no tombstone, so a read can't tell whether its key is affected, and must wait for the fsync.
+    /// Whether this WAL record may remove a version of a key: it has a change other than a put. A
+    /// removal leaves no tombstone, so a read can't tell whether its key is affected, and must wait
+    /// for the fsync.
     removes: bool,
     /// The client connections that sent write requests while this WAL record was being filled.
     /// Their reads must wait for the record's fsync.

@@ -32,8 +32,7 @@ pub(super) struct PinnedSnapshot {
     buckets: BucketSet,
     last_used_at: Time,
     /// The number of this node's newest heartbeat at the time when it last answered the fetching
-    /// peer. Messages arrive in order, so that answer may be in transit until the peer confirms a
-    /// later heartbeat.
+    /// peer. That answer may be in transit until the peer confirms a later heartbeat.
     beat_before_answer: u64,
 }
 

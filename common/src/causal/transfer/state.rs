@@ -17,8 +17,8 @@ use crate::time::Time;
 /// They are kept until the transfer ends, to apply them to its result as well.
 const INTERIM_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The most state transfers that a node serves at once. Each needs a snapshot, which keeps
-/// overwritten versions in memory.
+/// The most snapshots that a node keeps for peers that fetch its state. Each keeps in memory the
+/// versions that have been overwritten since it was taken.
 const PINNED_SNAPSHOTS_MAX: usize = 8;
 
 /// A node's state transfers: at most one incoming, and at most one to each peer.
