@@ -11,8 +11,8 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::duration;
 use crate::variables::Variables;
 
-/// Parses the command line `words` of a server program, taking missing flags from environment
-/// variables.
+/// Parses the command line `words` of a server that connects to a node's socket, such as the etcd
+/// gateway. Missing flags are taken from environment variables.
 ///
 /// Returns the parsed arguments, warnings about their values, and the environment variables that
 /// were used. The callback `finish` can adjust the parsed arguments, for example according to

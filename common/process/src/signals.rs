@@ -31,8 +31,8 @@ pub fn exit_as_process_one() {
     }
 }
 
-/// Stops `signals` from exiting the process at once, which [`exit_as_process_one`] arranges for
-/// PID 1. Call it when the program has installed its own handlers for these signals.
+/// Undoes [`exit_as_process_one`] for `signals`, so that they no longer make PID 1 exit at once.
+/// Call it when the program has installed its own handlers for these signals.
 pub fn take_over(signals: SigSet) {
     for (_, exits) in EXITS.iter().filter(|(signal, _)| signals.contains(*signal)) {
         exits.store(false, Ordering::SeqCst);

@@ -26,7 +26,7 @@ pub const INVITATIONS_MAX: usize = 256;
 pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 
 /// The SHA-256 hash of the secret in a join token. Members store only this hash, so a stolen disk
-/// does not let anybody join the cluster.
+/// does not reveal the token.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verifier(pub [u8; 32]);
 

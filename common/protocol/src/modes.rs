@@ -284,8 +284,9 @@ impl ModeTable {
         *self = Self::with_digest(std::mem::take(&mut self.rows), self.change.take());
     }
 
-    /// Stores `change` as the latest request to change a prefix's replication mode, replacing the
-    /// previous request. This only tracks the request's progress: no key's mode changes.
+    /// Stores `change` as the latest attempt to switch a prefix's replication mode with the consent
+    /// of all members, replacing the previous attempt. This only tracks progress: no key's mode
+    /// changes.
     #[doc(hidden)]
     pub fn put(&mut self, change: ModeChange) {
         *self = Self::with_digest(std::mem::take(&mut self.rows), Some(change));

@@ -173,8 +173,9 @@ impl Machine for KeepAlive {
             let id = Some(Id::Unsigned(self.last_request_id));
             let timeout = Some(self.timeout_of(now));
             let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
-            // `Duration::ZERO` is the time allowed for connecting and sending. A live node accepts
-            // a connection at once, and waiting for any other would block the client's event loop.
+            // Allow no time (`Duration::ZERO`) for connecting and sending. A live node accepts a
+            // connection at once, and waiting for an unresponsive one would block the client's
+            // event loop.
             let call = Box::new(Call { id, timeout, ..call });
             self.outputs.push_back(Output::Send(call, Duration::ZERO));
         }

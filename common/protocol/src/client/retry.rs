@@ -224,10 +224,9 @@ impl Attempts {
     ///
     /// Returns `Ok` if the retry is safe, and the write's original error if it is not.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
-        // Could the retry reach a different node than the first attempt? In causal mode, that node
-        // would apply the write again. It can happen if the client knows other nodes, or talks to
-        // an agent, which relays to any member. With `is_lasting`, duplicates are harmless, so
-        // ignore it.
+        // In causal mode, a retry that reaches a different node would apply the write again. That
+        // can happen if the client knows other nodes, or talks to an agent, which may switch to
+        // another member. A client with `is_lasting` is exempt, because its duplicates do no harm.
         let may_change_node =
             (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
         if !may_change_node && !is_for_all_modes(&self.call.request) {

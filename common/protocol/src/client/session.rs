@@ -94,7 +94,8 @@ impl Seen {
     /// caller has set in `request` is not overwritten.
     pub fn tell(&self, request: &mut Request) {
         // Requests that need Raft, such as reads of history, are linearizable by default. Don't
-        // downgrade them to the weaker session consistency.
+        // downgrade them to the weaker session consistency. The session still records their
+        // answers.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {
@@ -121,7 +122,7 @@ impl Seen {
 /// level `Read::Seen`. Clients then use `Read::Session`.
 ///
 /// Both levels wait until the node has reached a given revision. If the cluster never had that
-/// revision, `Seen` fails at once, while `Session` keeps waiting.
+/// revision, `Seen` fails, while `Session` keeps waiting.
 pub fn lacks_seen(hello: &Hello) -> bool {
     hello.version.starts_with("0.1.")
 }

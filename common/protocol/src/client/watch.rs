@@ -194,10 +194,10 @@ impl Watches {
     }
 
     /// Asks the node which revision each watch has reached, so that [`Self::resume`] advances. Use
-    /// it if the node sends no progress notifications, for example because it has no leader. It
-    /// works only for watches made by `replay`.
+    /// it if the node sends no progress notifications, for example because it has no leader. Does
+    /// nothing unless the watches were made by `replay` and are running.
     ///
-    /// It works by cancelling each watch: the node's last message for a watch gives the revision
+    /// It cancels each watch, because the node's last message for a watch gives the revision
     /// reached. The watch then restarts from that revision.
     pub fn ask_for_positions(&mut self, now: Time) {
         if !self.is_replay || !self.is_running() {

@@ -8,8 +8,8 @@ use crate::identity::{Incarnation, NodeId};
 /// that use doubles for all numbers.
 pub const CLOCK_MAX: u64 = (1 << 53) - 1;
 
-/// The largest Lamport clock value that is accepted from a peer. It is half of [`CLOCK_MAX`], so a
-/// node that adopts a peer's value can keep counting without ever reaching that limit.
+/// The largest Lamport clock value that is accepted from a peer. It is about half of [`CLOCK_MAX`],
+/// which leaves a node that adopts a peer's value room for more writes than it will ever make.
 pub const CLOCK_PEER_MAX: u64 = 1 << 52;
 
 /// A write's position in logical time: a Lamport clock, with ties broken by node id (Lamport 1978).

@@ -120,8 +120,8 @@ impl Invitations {
     }
 
     /// Forgets which node last joined with each cluster secret (a reusable invitation). Call this
-    /// after a membership change. That change uses the record to recognize a node that replaces a
-    /// voter of the same name.
+    /// after applying a membership change, which needs that record to recognize a node that
+    /// replaces a voter of the same name.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
         let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();

@@ -22,8 +22,8 @@ use crate::modes::{Mode, ModeTable, Rule};
 /// leader ticks every 250 ms, or at each heartbeat.
 const CONSENT_TICKS: u8 = 8;
 
-/// A request to change the replication mode of a key prefix. It takes effect only after every
-/// member has confirmed that it stores none of the affected keys.
+/// A change of a key prefix's replication mode that needs the consent of all members: each must
+/// confirm that it stores none of the affected keys. Other mode changes don't use this type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeChange {
     /// The index of the Raft log entry that requested this change of a prefix's replication mode.

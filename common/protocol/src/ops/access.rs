@@ -14,8 +14,8 @@ request_struct! {
     Allow(who: String, rights: Vec<Right>) {
         /// The key prefix that the permissions cover; empty for all keys.
         prefix: String = String::new(),
-        /// Must be true to add the cluster's first access rule, because that rule locks out all
-        /// other users.
+        /// Must be true to add the first access rule for a local user or group, because that rule
+        /// locks out all other users.
         yes: bool = false,
     }
 }

@@ -249,8 +249,8 @@ impl<'a> JsonFieldReader<'a> {
         1 + self.unread.iter().map(|(_, json)| json.nesting()).max().unwrap_or(0)
     }
 
-    /// Returns the name of the first JSON field that has not been read. If one is left after a
-    /// request is parsed, the client has sent an unknown field.
+    /// Returns the name of a JSON field that has not been read. If one is left after a request is
+    /// parsed, the client has sent an unknown field.
     pub(crate) fn first_unread(&self) -> Option<&str> {
         self.unread.first().map(|(name, _)| &**name)
     }

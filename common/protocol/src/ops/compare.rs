@@ -22,8 +22,8 @@ request_struct! {
         if_revision: Option<u64> = None,
         /// Writes only if the key currently has this value.
         if_value: Option<Value> = None,
-        /// The fencing token that the client got with a lock. The write fails if somebody has
-        /// acquired that lock since.
+        /// The fencing token that the client got with a lock. The write fails if the lock has since
+        /// passed from that client to another holder.
         fence: Option<u64> = None,
     }
 }

@@ -80,7 +80,7 @@ impl WatchPosition {
     }
 
     /// Records the Raft revision that the connected node reports. If the watch has already seen a
-    /// higher revision, the node is lagging, and that higher revision is returned.
+    /// higher revision, returns that higher one.
     pub(super) fn on_node_revision(&mut self, revision: u64) -> Option<u64> {
         if self.counting_mode.is_some() {
             return None;
@@ -162,7 +162,8 @@ impl WatchPosition {
 /// be delivered together.
 #[derive(Debug, Default)]
 struct PartlyReceivedRevision {
-    /// The watch events that are held back until the rest of their revision arrives.
+    /// The watch events that are held back until the rest of their revision arrives. The field
+    /// `bytes` is the size of the protocol lines that carried them.
     events: Vec<WatchEvent>,
     bytes: usize,
     /// How many changes of the current revision the application has already received. It is nonzero
