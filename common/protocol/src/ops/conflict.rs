@@ -50,8 +50,8 @@ pub struct Conflicts {
     /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// Identifies the writes that the answering node has seen (its vector clock). Send it as
-    /// `context` in the next request.
+    /// The causal context, which identifies the writes that the answering node has seen (its vector
+    /// clock).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }

@@ -104,7 +104,8 @@ pub enum ErrorCode {
     SlowConsumer,
     /// This node does not know the operation.
     UnknownOp,
-    /// The request needs a different version of the client protocol, or a newer cluster version.
+    /// The request needs another version of the client protocol, of the cluster, or of a member's
+    /// daemon.
     Version,
     /// Permission denied.
     Denied,

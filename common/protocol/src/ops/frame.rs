@@ -35,7 +35,7 @@ pub const HEAD_BYTES: usize = 1 + LENGTH_BYTES;
 const MARK: u8 = 0xfb;
 const LENGTH_BYTES: usize = 4;
 
-/// Values of at least this many bytes are sent as raw bytes after the message's JSON (as
+/// In a binary frame, values of at least this many bytes are sent as raw bytes after the JSON (as
 /// "attachments"). Shorter values are cheap enough to encode inside the JSON.
 const ATTACHED_BYTES_MIN: usize = 512;
 
@@ -218,8 +218,9 @@ pub(super) fn is_open() -> bool {
     READING.with_borrow(Option::is_some)
 }
 
-/// Takes raw value number `number` from those that follow the JSON in the binary frame that this
-/// thread is parsing. Returns `None` if there is no such value, or it was already taken.
+/// Takes the attachment (a value sent as raw bytes after the JSON) with the index `number` out of
+/// the binary frame that this thread is parsing. Returns `None` if there is no such attachment, or
+/// it was already taken.
 pub(super) fn detach(number: u64) -> Option<Bytes> {
     READING.with_borrow_mut(|all| all.as_mut()?.get_mut(usize::try_from(number).ok()?)?.take())
 }

@@ -22,8 +22,8 @@ pub struct LineError {
     /// The request's id, if it could be read.
     pub id: Option<Id>,
     pub failure: Failure,
-    /// Whether the server must close the connection after this error. Set if the line is not a JSON
-    /// object or is nested too deeply, so that later input can't be trusted either.
+    /// Whether the server must close the connection after this error, because later input can't be
+    /// trusted. For example, the line is not a JSON object, or is nested too deeply.
     pub close: bool,
 }
 

@@ -100,8 +100,8 @@ request_struct! {
 }
 
 request_struct! {
-    /// Acquires a lock, waiting until it is free. Elections use the same request: the lock's holder
-    /// is the elected leader.
+    /// Acquires a lock, waiting until it is free. `elect` takes the same arguments: an election is
+    /// a lock whose holder is the leader.
     Lock(name: Key, lease: LeaseId) {
         /// Whether other clients may hold the lock at the same time.
         sharing: Sharing = Sharing::Exclusive,

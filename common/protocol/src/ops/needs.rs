@@ -20,8 +20,8 @@ pub struct Limited<'a> {
 }
 
 impl Limited<'_> {
-    /// Checks that the user may make `request`. For a request that lists keys, the result says
-    /// which keys the answer may show; for other requests it is unrestricted.
+    /// Checks that the user may make `request`. For a request that lists or watches keys, the
+    /// result says which keys the answer may show; for other requests it is unrestricted.
     ///
     /// # Errors
     ///

@@ -109,7 +109,8 @@ request_struct! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progressed {
-    /// The node has sent all events up to this revision to the watches that the request named.
+    /// The node has sent all events up to this revision to the watches that the request asked
+    /// about.
     pub revision: u64,
     /// The node's current revision. It is ahead of the field `revision` while a watch is still
     /// catching up on older events.

@@ -242,8 +242,8 @@ impl Reply {
 /// The result of a successful write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The revision of the write. A deletion that removed nothing creates no revision, and reports
-    /// the store's current one.
+    /// The revision of the write. For a deletion that removed nothing, the store's current
+    /// revision.
     pub revision: u64,
     /// In broadcast mode: the number of peers that the write was sent to. They do not acknowledge
     /// it.
@@ -315,7 +315,7 @@ pub struct Get {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Sibling>,
     /// In causal mode: identifies the writes that the client has now seen. Send it as `context`
-    /// with a write to replace exactly the values that this read returned.
+    /// with a write to replace the values that this read returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }

@@ -260,9 +260,9 @@ macro_rules! first {
     };
 }
 
-/// Expands to just `$variable`. The unused `$type` is a trick for calling macros: a `$(...)?` group
-/// must mention an optional metavariable, so passing the type makes the variable appear only for
-/// operations that have an argument type.
+/// Expands to just `$variable`. Other macros pass the unused `$type` because a `$(...)?` group must
+/// mention an optional metavariable. The variable then appears only for operations that have an
+/// argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -329,8 +329,8 @@ operations! {
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
     since 1: "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster. This is refused if the member is connected and holds
-    /// causal-mode writes that no other member has, because they would be lost. The field `force`
-    /// overrides that check.
+    /// causal-mode writes that no other connected member has, because they could be lost. The field
+    /// `force` overrides that check.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
     since 1: "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.

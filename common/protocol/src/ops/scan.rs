@@ -117,7 +117,8 @@ pub struct Page {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
     /// The running CRC-32 of the items up to the end of this page, if the request asked for a
-    /// `checksum`. `items` then holds only the last key, to show where the next page starts.
+    /// `checksum`. `items` then holds only the last item, without its value, to show where the next
+    /// page starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
 }

@@ -74,9 +74,9 @@ macro_rules! served {
     };
 }
 
-/// Expands to just `$variable`. The unused `$type` is a trick for calling macros: a `$(...)?` group
-/// must mention an optional metavariable, so passing the type makes the variable appear only for
-/// operations that have an argument type.
+/// Expands to just `$variable`. Other macros pass the unused `$type` because a `$(...)?` group must
+/// mention an optional metavariable. The variable then appears only for operations that have an
+/// argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable

@@ -20,8 +20,8 @@ pub enum Span {
         /// `None` if the range has no end.
         end: Option<String>,
     },
-    /// A range whose bounds are arbitrary bytes. It includes both text keys and [binary
-    /// keys](crate::key). Using it in a write needs cluster version 3.
+    /// A range whose bounds are arbitrary bytes. It includes [binary keys](crate::key) as well as
+    /// text keys. Using it in a write needs cluster version 3.
     Bytes {
         start: Vec<u8>,
         end: Option<Vec<u8>>,
@@ -53,8 +53,8 @@ impl Span {
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
         // Clamp the byte range to the prefix that all keys of the text range share. Reusing only
-        // the bounds would be too wide: `end` is the next valid UTF-8 string after a prefix, so
-        // binary keys without that prefix can sort just below it.
+        // the bounds could be too wide: if `end` is the next valid UTF-8 string after that prefix,
+        // binary keys without the prefix can sort just below it.
         let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
         Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
     }

@@ -119,9 +119,9 @@ pub struct Status {
     /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// How well this node keeps up with the Raft log. It is independent of `ready`: a `stalled`
-    /// node can still be ready while it applies log entries. Absent if there is no Raft log, or the
-    /// node is older than 0.4.0.
+    /// How well this node keeps up with the Raft log. A node can be `stalled` here and still be
+    /// `ready`, as long as it applies log entries. Absent if there is no Raft log, or the node is
+    /// older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
     /// The peers that are connected, but can't store or apply Raft log entries. In the field
