@@ -25,7 +25,8 @@ pub(super) enum InFlightPipelineLine<T> {
         may_change: bool,
     },
     Refused(InvalidInputLine),
-    /// Reading the pipeline's input file or stdin has failed, which ends the pipeline.
+    /// The rest of the pipeline's input can't be read, because of an I/O error or an overlong
+    /// command. This ends the pipeline.
     Unreadable(CliError),
 }
 

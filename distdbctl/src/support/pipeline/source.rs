@@ -24,7 +24,8 @@ pub(crate) enum PipelineReadOutcome<T> {
     /// The input gave no request yet: it was a comment, or only part of a command.
     Nothing,
     Refused(InvalidInputLine),
-    /// Reading the pipeline's input file or stdin has failed, which ends the pipeline.
+    /// The rest of the pipeline's input can't be read, because of an I/O error or an overlong
+    /// command. This ends the pipeline.
     Broken(CliError),
     End,
 }

@@ -18,7 +18,8 @@ use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The page size for listing the keys under `rollout/`, to find the state of every rollout.
+/// The page size for listing the keys under `rollout/`, to find the state of every rollout. If a
+/// page ends within a rollout's per-process keys (`units/`), the listing skips the rest of those.
 const PAGE_KEYS: u64 = 100;
 
 /// A rollout as found under `rollout/`, with its records of which configuration works (`good`), is

@@ -80,9 +80,9 @@ pub(crate) struct ProgressTracker {
     /// `turn_since`), the rollout has stalled.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// Since when the rollout has been finished, apart from any unhealthy processes that still run
-    /// the old configuration. Those get `QUEUE_TIME` from then on to begin a restart. After that,
-    /// the rollout counts as complete without them.
+    /// Since when the rollout's restart lock has been free, and only unhealthy processes, if any,
+    /// have run the old configuration. Those get `QUEUE_TIME` from then on to begin a restart.
+    /// After that, the rollout counts as complete without them.
     excusable_since: Option<Time>,
 }
 
@@ -231,8 +231,8 @@ fn read_halt(
     let orphan = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current));
     let Some(orphan) = orphan else { return Ok(None) };
     // A restart is recorded as in progress (`trying`), but its process no longer holds the restart
-    // lock. Either the process has died, or it finished between our reads of the record and the
-    // lock. Read the record again: if it is still there, the process has died.
+    // lock. The process may just have finished between our reads of the record and the lock. So
+    // read the record again, and presume the process dead only if the record is still there.
     let is_still_there = source.read_records()?.records.trying.as_ref() == Some(orphan);
     Ok(is_still_there.then(|| orphan.clone().into_orphaned()))
 }
