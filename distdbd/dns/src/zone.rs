@@ -33,8 +33,8 @@ impl DnsZone {
     }
 
     /// Returns the host name to put in an SRV or NS record. Such a record can't hold an IP address,
-    /// so an address is encoded as the name `HEX.addr.DOMAIN`. That name resolves without a lookup,
-    /// even after the service instance is gone.
+    /// so an address is encoded as the name `HEX.addr.DOMAIN`. That name contains the address, so
+    /// it still resolves after the service instance is gone.
     pub(crate) fn target(&self, host: &InstanceHost) -> Name<Bytes> {
         let digits = match host {
             InstanceHost::Ip(IpAddr::V4(ip)) => format!("{:08x}", ip.to_bits()),

@@ -36,9 +36,8 @@ pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 /// a delay, because the daemon reports its status without waiting for either.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long the gateway keeps serving clients while its node is catching up with the leader, for
-/// example after a partition. Until then, it acts as if the node had no leader. If catching up
-/// takes longer, the gateway closes its port.
+/// How long the gateway keeps its port open while its node is catching up with the leader, for
+/// example after a partition. During this time, it acts as if the node had no leader.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
 /// The delay before another attempt to publish the gateway's client URLs.

@@ -34,7 +34,7 @@ use crate::tls::ReloadingTls;
 /// After the gateway or its daemon is told to stop, calls in progress get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// When the daemon becomes unready, the gateway closes its port, and gives calls in progress this
+/// When the gateway closes its port because the daemon is not ready, calls in progress get this
 /// long to finish. Writes may still succeed, because the daemon can forward them to the leader. The
 /// time is short because reads would only hang.
 const STALL_GRACE: Duration = Duration::from_secs(1);

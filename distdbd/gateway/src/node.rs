@@ -41,8 +41,8 @@ use crate::wire::read_budget::ReadMemoryBudget;
 /// default timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long a call waits for a lagging node to catch up with the leader. After that, the call
-/// continues with the node's local, possibly stale state.
+/// How long a call waits for a lagging node to catch up with the leader, if the call can fall back
+/// on the node's local, possibly stale state.
 pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The gateway's settings, from its flags and from the features of the daemon.

@@ -62,8 +62,8 @@ impl PasswdArgs {
     }
 }
 
-/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password, and
-/// `None` otherwise.
+/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password. Returns
+/// `None` if it is not, or if the check fails.
 ///
 /// This lets `passwd` keep the old hash when the same password is set again. A fresh hash would
 /// have a new salt, and logins in progress with the old salt would fail.

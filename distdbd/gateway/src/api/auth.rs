@@ -155,8 +155,8 @@ pub(crate) async fn set_password(
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
 }
 
-/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password, and
-/// `None` otherwise.
+/// Returns the etcd user's stored bcrypt hash if `password` is already the user's password. Returns
+/// `None` if it is not, or if the check fails.
 ///
 /// This lets a request that sets the same password again keep the old hash. A fresh hash would have
 /// a new salt, and logins in progress with the old salt would fail.

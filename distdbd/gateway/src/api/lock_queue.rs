@@ -34,7 +34,8 @@ pub(super) struct LockClaim {
 
 impl LockClaim {
     /// Joins the queue of the lock or election `name`, by creating the key `NAME/LEASE` if it does
-    /// not exist yet. Returns the queue entry, and the etcd response header of that write.
+    /// not exist yet. Returns the queue entry, and the etcd response header of the transaction that
+    /// created or found the key.
     pub(super) async fn make(
         context: &CallContext,
         name: &[u8],
@@ -66,7 +67,8 @@ impl LockClaim {
     }
 
     /// Waits until this entry is first in the queue of the lock or election `name`, which means
-    /// that it holds the lock. Dropping the future while it waits removes the entry from the queue.
+    /// that it holds the lock. Dropping the future while it waits removes the entry from the queue,
+    /// if the current call has created the entry (`is_new`).
     ///
     /// Returns the response header of the read that showed it to be first. Returns `None` if the
     /// entry's key was deleted in the meantime.

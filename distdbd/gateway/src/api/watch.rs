@@ -437,8 +437,8 @@ impl WatchStream {
     /// Handles a progress report from the daemon: the watches on one connection have received all
     /// changes up to `progress.revision`.
     ///
-    /// Each of those watches moves its resume point to that revision, even if it had no events. A
-    /// watch that is waiting for a progress notification gets one, if it is up to date.
+    /// Each of those watches moves its resume point to that revision, even if it had no events. If
+    /// that is the latest revision, watches that are waiting for a progress notification get one.
     fn on_progress(
         &mut self,
         request_id: WatchFeedRequestId,

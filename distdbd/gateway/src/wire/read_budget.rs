@@ -62,9 +62,9 @@ impl ReadMemoryReservation<'_> {
         self.permit.is_some()
     }
 
-    /// Waits until a range read may fetch its next page without exceeding the memory budget. `held`
-    /// is the number of bytes that it has fetched so far. `expected` is its estimated total, which
-    /// is reserved now if the read has no reservation yet.
+    /// Waits until the memory budget allows a range read to fetch its next page. `held` is the
+    /// number of bytes that it has fetched so far. If the read has no reservation yet, this
+    /// reserves `expected` bytes, its estimated size.
     pub(crate) async fn admit(&mut self, held: usize, expected: usize) {
         if self.permit.is_none() {
             let (lane, bytes) = self.budget.lane(expected);

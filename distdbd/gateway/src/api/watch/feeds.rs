@@ -48,8 +48,9 @@ impl WatchFeedSubscriptions {
         self.all.get(&request_id.feed)?.watches.get(&request_id.id).copied()
     }
 
-    /// Returns the ids of this stream's watches that the progress request `request_id` covers.
-    /// Those are the watches that were started earlier on the same connection to the daemon.
+    /// Returns the ids of this stream's watches that a progress report with `request_id` covers.
+    /// Those are the watches that were started before that request, on the same connection to the
+    /// daemon.
     pub(super) fn watches_before(
         &self,
         request_id: WatchFeedRequestId,

@@ -183,9 +183,9 @@ impl EtcdWatchState {
         node: &Arc<NodeHandle>,
         sink: &mut ResponseSink,
     ) -> Result<(), Status> {
-        // Skip events from before the watch's start. A lagging follower can send them: the watch
-        // starts after the latest revision that the client may have seen, and the follower may
-        // still be applying older writes.
+        // Skip events from before the next revision that the watch must deliver. A lagging follower
+        // can send them: a new watch starts after the latest revision that the client may have
+        // seen, and the follower may still be applying older writes.
         if Some(revision) < self.request.from {
             return Ok(());
         }
