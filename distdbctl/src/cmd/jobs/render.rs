@@ -120,8 +120,10 @@ impl RenderLoop<'_> {
         }
     }
 
-    /// Waits until a key that the template uses changes, and then until no key has changed for
-    /// `--settle`. Returns early when it is time to retry, or to check that the output file exists.
+    /// Waits until a key that the template uses changes. Except before the first render, it then
+    /// waits for a pause of `--settle` in the changes, but at most ten times that long.
+    ///
+    /// Also returns when it is time to retry, or to check that the output file exists.
     fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
         let look_at = Instant::now() + POLL_INTERVAL;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));

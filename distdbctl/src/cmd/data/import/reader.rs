@@ -35,8 +35,9 @@ pub(super) struct ImportDocumentReader {
     /// Whether `import` has seen an entry that did not look like base64. The input is then taken to
     /// be plain text, so later values that happen to look like base64 cause no warning.
     has_had_text: bool,
-    /// The number of lines read from the output of `distdbctl export`. It is reset by that output's
-    /// final line, the end marker, so a nonzero count at the end means that the input is truncated.
+    /// The number of lines read from the output of `distdbctl export`. That output's end marker
+    /// resets it if the marker's line count matches. So a nonzero count at the end means that lines
+    /// are missing.
     unterminated_lines: u64,
     /// Whether the last etcd range response in the input was incomplete, as with `"more": true`.
     has_more: bool,

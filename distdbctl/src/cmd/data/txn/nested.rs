@@ -60,8 +60,7 @@ impl TxnParser<'_> {
     }
 
     /// Parses the flag `name`, such as `--start`, if it comes next, and returns its value. If no
-    /// value follows the flag, returns `None` and consumes nothing, so that it is read as a key
-    /// name.
+    /// value follows, returns `None` and leaves the flag to be read as a key name.
     fn flag(&mut self, name: &str) -> Result<Option<String>, TxnDiagnostic> {
         let (_, after) = self.words.look_ahead();
         if matches!(after, None | Some(';' | ')')) || !self.words.take(name) {

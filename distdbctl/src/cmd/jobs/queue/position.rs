@@ -73,7 +73,7 @@ impl IdleWorkerPosition {
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.unassigned_items().is_empty() {
-            // The wait is over, but there is no item to take. Watch the queue rather than keep
+            // The wait is over, and no item has arrived. Watching so quiet a queue is cheaper than
             // polling it.
             IdleWorkerAction::WatchQueue
         } else {

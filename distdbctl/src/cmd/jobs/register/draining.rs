@@ -32,6 +32,7 @@ enum ServiceDrainStage {
     /// A stop signal has arrived, and is held back until the service is unregistered. The fields
     /// are that signal, and the deadline for unregistering.
     Leaving(ReceivedSignal, Instant),
+    /// The stop signal is still held back, until the deadline at which `--drain` ends.
     Draining(ReceivedSignal, Instant),
     Stopping,
 }

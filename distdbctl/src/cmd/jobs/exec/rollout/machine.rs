@@ -359,7 +359,7 @@ impl RolloutMachine {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Schedules the next read of the rollout's state: watches miss lock releases and timeouts.
+    /// Schedules the rollout's next poll: no watch reports a freed lock or an elapsed delay.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -454,7 +454,7 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        // After a stable run, reset the crash count, unless it is for settings still rolling out.
+        // Reset the crash count after a stable run, unless a rollout in progress still needs it.
         let current = &self.view.current;
         let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
         if self.crashes.is_outlived(now) && !awaits_turn {
@@ -507,7 +507,7 @@ impl RolloutMachine {
         }
     }
 
-    /// If `exec` got a stop signal while trying new settings, returns how long to await the
+    /// If `exec` got a stop signal while trying new settings, returns the deadline for the
     /// command's exit code. That code may reveal an OOM kill, which means that the settings failed.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));

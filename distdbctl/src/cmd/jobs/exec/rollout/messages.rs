@@ -15,8 +15,7 @@ use crate::term::exit::CliExitCode;
 pub(super) enum RolloutEvent {
     /// Time has passed, and nothing else has happened.
     Tick,
-    /// A watch has fired: the command's settings, or the rollout's progress, may have changed in
-    /// the cluster.
+    /// The command's settings, or the rollout's progress, may have changed in the cluster.
     Changed,
     /// The reply to a [`RolloutAction::Request`].
     Replied(Result<StoreReply, CliError>),
@@ -50,7 +49,8 @@ pub(super) enum RolloutAction {
     /// start with them, the running command is left alone.
     Try(PrefixState),
     /// Restarts the command with these settings, without first checking that it can start with
-    /// them. Any restart cancels a running health check, and its outcome is the next event.
+    /// them. Like `Try`, this cancels a running health check, and the next event is the restart's
+    /// outcome.
     Restart(PrefixState),
     Report(OwnReport),
     /// Stores this host's crash count for the next start, or deletes it if `None`.

@@ -62,6 +62,7 @@ pub(super) struct ObservedProcess {
     is_in_turn: bool,
     /// Whether the process held the rollout's lock when it sent its last request to the store.
     held_lock: bool,
+    /// The settings that were marked `failed` when the process sent its last request, if any.
     halted: Option<ModelSettings>,
     /// What the process saw at its last read: the newest settings, and whether other processes held
     /// or waited for the rollout's lock.

@@ -26,6 +26,7 @@ use crate::term::exit::CliExitCode;
 
 /// How long the simulated systemd waits before it restarts `exec` (`RestartSec=`).
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
+/// The simulated value of the flag `--timeout` of `exec`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a process's report key survives after the last renewal of its lease.
@@ -484,8 +485,8 @@ impl SimulatedFleet {
         self.lapses.entry(token).or_insert(self.now + delay);
     }
 
-    /// Partitions machine `at` from the store for `duration`. If that exceeds the TTL of the
-    /// rollout's lock, the machine loses the lock, or its place in the lock's queue.
+    /// Partitions machine `at` from the store for `duration`. If the partition lasts for the TTL of
+    /// the rollout's lock, the machine loses the lock, or its place in the lock's queue.
     pub(super) fn cut(&mut self, at: usize, duration: Duration) {
         let until = self.machines[at].cut_until.max(self.now + duration);
         self.machines[at].cut_until = until;
