@@ -16,7 +16,7 @@ pub(crate) struct ImportEntry {
     pub(crate) line: u64,
     pub(crate) key: Key,
     pub(crate) value: Value,
-    /// The key's consistency mode (such as raft or causal) at the time of the export, if the input
+    /// The key's replication mode (such as raft or causal) at the time of the export, if the input
     /// states it.
     pub(crate) mode: Option<Mode>,
     pub(crate) element: bool,

@@ -16,7 +16,7 @@ pub(crate) const TTL_MS_MIN: u64 = 1_000;
 pub(crate) struct ExportLine {
     #[serde(flatten, serialize_with = "key_field")]
     pub(crate) key: Key,
-    /// The key's consistency mode, such as raft. If `import` sees this field, it knows that its
+    /// The key's replication mode, such as raft. If `import` sees this field, it knows that its
     /// input is an export, and requires the closing `ExportTrailer` line.
     pub(crate) mode: Mode,
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -134,9 +134,9 @@ fn part(all: &Value, name: &Value) -> Result<Value, Error> {
     found.ok_or_else(|| invalid(format!("the format has no value for the field {name}")))
 }
 
-/// Formats `value` with `format`, so that padding counts characters rather than bytes, as MiniJinja
-/// would. To that end, a non-ASCII string is replaced by one NUL byte for each character. After
-/// formatting, the NULs are replaced by the original characters.
+/// Formats `value` with `format`, so that widths count characters. MiniJinja counts bytes, so a
+/// non-ASCII string is replaced by one NUL byte for each character. After formatting, the NULs are
+/// replaced by the original characters.
 fn by_characters(
     value: &Value,
     format: impl FnOnce(Value) -> Result<Value, Error>,

@@ -86,8 +86,8 @@ fn count_request(span: Span, at: Option<Moment>) -> Request {
     Request::Scan(scan)
 }
 
-/// Whether any binary (non-text) key has `prefix`. Returns `false` if the node refuses the request
-/// as unsupported, because it then stores no such keys.
+/// Whether any binary (non-text) key has `prefix`. Also returns `false` if the node does not
+/// support the request, at all or in the prefix's replication mode.
 pub(crate) fn has_any(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -118,8 +118,8 @@ pub(crate) fn pages(
 }
 
 /// Tells the user how many binary (non-text) keys a read of the key range `span` has left out.
-/// `moments` are the revisions or times that were read, with `None` for now; the highest count
-/// among them is shown. Errors are ignored, because the note is optional.
+/// `moments` are the revisions or times that were read (`None`: the present), and the highest count
+/// among them is shown. The note is optional, so this neither retries nor fails.
 pub(crate) fn note_omitted(
     client: &mut CliNodeClient,
     span: &Span,

@@ -265,7 +265,7 @@ impl KeyChangeWatcher {
                         "the node is not responding; it may be partitioned from the cluster";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
-                // The node has ended a running watch, perhaps just because the keys' consistency
+                // The node has ended a running watch, perhaps just because the keys' replication
                 // mode has changed. Report that as `ShuttingDown`, which makes the caller restart
                 // the watches. If the cause is permanent, the restart fails with the real error.
                 Err(error) if self.has_begun => {

@@ -131,7 +131,7 @@ pub(crate) struct AnswerWithChanged {
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
     /// What to print if the wrapped answer has no JSON output of its own: only `{"changed": ...}`
-    /// if `true`, and nothing if `false`.
+    /// if `true`. If `false`, the output stays empty, as in earlier releases.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }

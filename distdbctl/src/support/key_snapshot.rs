@@ -284,7 +284,7 @@ impl LazyKeyValueSnapshot {
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         // First read the latest values, even if the snapshot is pinned to a revision. A read at a
-        // revision returns only keys in raft mode, and we don't know the keys' consistency modes
+        // revision returns only keys in raft mode, and we don't know the keys' replication modes
         // yet. Keys in raft mode are corrected below if their revision differs.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
@@ -371,7 +371,7 @@ impl LazyKeyValueSnapshot {
                 // in raft mode, its later pages are read at that same revision.
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
-                // The listed keys are in several consistency modes, so each page is read at its own
+                // The listed keys are in several replication modes, so each page is read at its own
                 // revision. Record it if the reply has a Raft term, which marks it as a Raft
                 // revision.
                 None => header.term.is_some(),

@@ -3,7 +3,8 @@
 use minijinja::syntax::SyntaxConfig;
 
 /// Splits off a template's optional first line `#jinja2: ...`. Returns the syntax settings from
-/// that line, and the rest of the template. `trim_blocks` and `lstrip_blocks` are on by default.
+/// that line, and the rest of the template. By default, a line that has only a statement produces
+/// no output line (`trim_blocks` and `lstrip_blocks`).
 pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
     let header =
         source.strip_prefix("#jinja2:").map(|rest| rest.split_once('\n').unwrap_or((rest, "")));

@@ -104,9 +104,9 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Writes the rendered `text` to the output, if it has changed and the user's `--check` command
-    /// accepts it. Then runs the `--reload` command if a reload is pending. A new file gets the
-    /// permissions `mode`.
+    /// Writes the rendered `text` to the output, unless that is up to date or the user's `--check`
+    /// command rejects the text. Then runs the `--reload` command if a reload is pending. A new
+    /// file gets the permissions `mode`.
     pub(super) fn update(
         &mut self,
         text: Vec<u8>,
@@ -138,8 +138,8 @@ impl<'a> RenderOutputFile<'a> {
     /// Recreates a deleted output file with its last text, without contacting a node. Returns
     /// whether the user's `--reload` command has to run.
     ///
-    /// If that command itself moved the file away, this returns `false`. Otherwise recreating and
-    /// reloading would repeat for ever.
+    /// If that command itself moved the file away, this returns `false`, so that recreating and
+    /// reloading don't repeat for ever.
     pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;

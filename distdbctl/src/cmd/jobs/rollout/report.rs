@@ -49,8 +49,10 @@ pub(super) struct RolloutReport {
     /// prefixes.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
+    /// Whether `ProgressLook::is_excusing` holds for any of the rollout's key prefixes.
     #[serde(skip)]
     pub(super) is_excusing: bool,
+    /// How long to wait before the next poll: the shortest wait that any key prefix needs.
     #[serde(skip)]
     pub(super) pause: Duration,
 }
