@@ -400,8 +400,8 @@ impl LeaderStepContext<'_> {
         self.await_successor();
     }
 
-    /// Called when this node stops leading. Answers `NotLeader` to the writes and membership
-    /// changes that it has not proposed yet, so that they are sent to the next leader.
+    /// Called when this node stops leading or shuts down. Answers `NotLeader` to the writes and
+    /// membership changes that it has not proposed yet, so that they are sent to the next leader.
     pub(super) fn await_successor(&mut self) {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
@@ -419,10 +419,9 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Cleans up if this node still leads and no leadership transfer is running. Requests that
-    /// waited for a transfer fail with a timeout. Writes that were delayed are resumed, unless
-    /// there is still a reason to delay them. Returns `true` if it got as far as resuming the
-    /// writes.
+    /// If this node still leads and no leadership transfer is running, fails the requests for a
+    /// transfer with a timeout. Then, if the leader accepts writes again, resumes the writes that
+    /// it had delayed, and returns `true`.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {

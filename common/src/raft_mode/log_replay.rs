@@ -14,8 +14,8 @@ pub(crate) struct RaftModeLogReplay {
     replica: Replica,
     log: raft::RaftLogReplay,
     bootstraps: bool,
-    /// Whether the replayed log entries stay in memory after they are applied. If not, each is
-    /// dropped at once, so that a restart needs no more memory than a running node.
+    /// Whether all replayed log entries stay in memory after they are applied. If not, the oldest
+    /// ones beyond `log_memory_bytes` are dropped, which bounds the memory that a restart needs.
     keeps_log: bool,
 }
 

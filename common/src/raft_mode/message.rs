@@ -23,8 +23,8 @@ use crate::term::{Index, Term};
 /// The maximum length of the reason in a `JoinRefused` message.
 const REASON_BYTES_MAX: usize = 1_024;
 
-/// The most leases in one `LeasePoll` message. The limit keeps the message small, so that a voter
-/// handles it in about 1 ms.
+/// The most leases in one `LeasePoll` message, so that the message fits into a short network frame,
+/// and a voter handles it in about 1 ms.
 pub(super) const POLLED_LEASES_MAX: usize = 2_048;
 
 /// A message between two nodes in raft mode. Variants are encoded by position, so add new ones only

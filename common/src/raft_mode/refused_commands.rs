@@ -43,8 +43,8 @@ pub(crate) fn refused(why: Refused) -> Failure {
     match why {
         Refused::HasKeys => has_keys("the cluster"),
         Refused::OtherMode(mode) => {
-            // The key's replication mode changed after this node had routed the request to Raft. A
-            // retry will be routed by the new mode.
+            // This node routed the request to Raft by an outdated table of replication modes, so
+            // the client should retry.
             let message = format!("the key has just changed to {} mode", mode.as_str());
             Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
         }

@@ -61,16 +61,15 @@ pub(super) struct Replica {
     /// entry's result, and the bytes of history that it freed.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
-    /// How many changes were added to the history since compacted history was last freed (`sweep`).
-    /// The next `sweep` frees more in proportion, to keep up with the writes.
+    /// How many changes the event loop has added to the history since compacted history was last
+    /// freed (`sweep`). The next `sweep` frees more in proportion, to keep up with the writes.
     changes: usize,
     /// The backlog of `keep_value` writes, which copy a key's stored value, that this leader has
     /// proposed. The pair has the log index of the last one, and the estimated total bytes to copy.
     /// The backlog is empty once that index is applied.
     copying: (Index, u64),
-    /// The revisions of recent `mode_set` requests that changed nothing, so that their replies can
-    /// say so. A flag in the write's `Outcome` would be simpler, but would change a format that is
-    /// stored and sent to peers, and so need a new cluster version.
+    /// The revisions of recent `mode_set` requests that changed nothing, so their replies can say
+    /// so. A flag in `Outcome`, which is stored and sent, would need a new cluster version.
     repeated_modes: VecDeque<u64>,
 }
 
@@ -253,8 +252,7 @@ impl Replica {
     }
 
     /// Estimates the current time on the clock by which leases expire, so that a read can tell what
-    /// has expired. It is the timestamp of the last applied log entry, plus the estimated time
-    /// since.
+    /// has expired: the last applied entry's timestamp, plus the estimated time since.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
@@ -571,9 +569,8 @@ impl Replica {
         }
     }
 
-    /// Whether this node reliably knows the replication mode of each key prefix. It does once it
-    /// has applied the log up to the entry that made it a member. Until then, it may lack mode
-    /// changes from before it joined.
+    /// Whether this node reliably knows each key prefix's replication mode. Modes may have changed
+    /// before it joined, so it must have applied the log up to the entry that made it a member.
     pub(super) fn knows_modes(&self) -> bool {
         self.raft.has_applied_as_member()
     }
@@ -605,11 +602,9 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// The bytes that count against `quota`.
-    ///
-    /// History is not counted, because it is compacted when space is needed. Data that expires by
-    /// itself, such as the replies stored for retries, is free up to half of the quota. Only the
-    /// excess counts.
+    /// The bytes that count against `quota`. History is not counted, because it is compacted when
+    /// space is needed. Of the data that expires by itself, such as the replies stored for retries,
+    /// only the excess over half of the quota counts.
     pub(super) fn quota_used(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);

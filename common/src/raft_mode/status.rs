@@ -115,8 +115,7 @@ impl RaftMode {
     }
 
     /// Estimates the current time on the clock by which leases expire, so that a read can tell what
-    /// has expired. It is the timestamp of the last applied log entry, plus the estimated time
-    /// since.
+    /// has expired: the last applied entry's timestamp, plus the estimated time since.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }

@@ -229,9 +229,9 @@ impl<R: BufRead> WalFrameReader<R> {
     /// Whether a frame with at least this `sequence` number begins anywhere in the unparsed rest of
     /// the segment, after its first `skipped` bytes.
     pub(super) fn has_frame(&self, skipped: usize, sequence: u64) -> bool {
-        // The search tries every offset, and random bytes pass a frame header's checksum once in
-        // 2^32 tries. To avoid false matches, also require a sequence number that could occur in a
-        // segment of this length.
+        // The search tries every aligned offset, and random bytes pass a frame header's checksum
+        // once in 2^32 tries. To avoid false matches, also require a sequence number that could
+        // occur in a segment of this length.
         let sequences = sequence..sequence.saturating_add((self.length() / HEAD_BYTES) as u64);
         (skipped..self.rest.len()).step_by(ALIGNMENT).any(|at| {
             // `rest` omits the zeros at the end of the segment, but a frame header may extend into

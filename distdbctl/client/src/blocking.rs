@@ -60,8 +60,8 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         // Create the clone with `new`, so that it gets its own client id. A node detects retries by
-        // remembering the latest few writes of each client id. With a shared id, one clone's writes
-        // could push the other's out, and a retry would go undetected.
+        // remembering the latest writes of each client id. With a shared id, one clone's writes
+        // could push the other's out, whose retries would then be refused.
         Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
     }
 

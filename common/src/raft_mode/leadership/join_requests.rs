@@ -39,9 +39,9 @@ pub(super) struct JoinRequests {
 }
 
 impl JoinRequests {
-    /// Returns a task that checks whether a joining node answers at its address. `via` is the
-    /// member that the node contacted. Returns `None` if this node's address is already being
-    /// checked, or if too many checks are running.
+    /// Returns a task that checks whether `newcomer`, a joining node, answers at its address. `via`
+    /// is the member that it contacted. Returns `None` if that check is already running, or too
+    /// many others are.
     pub(super) fn verify<S>(&mut self, newcomer: Newcomer, via: NodeId) -> Option<Task<S>> {
         if self.verifying.len() >= VERIFYING_MAX || self.verifying.contains_key(&newcomer.node) {
             return None;

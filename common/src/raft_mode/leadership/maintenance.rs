@@ -38,8 +38,8 @@ const FULL_DISK_TICK: Duration = Duration::from_secs(30);
 pub(super) struct LeaderMaintenanceTimes {
     ticked_at: Time,
     /// Whether this leader has proposed a tick yet: a log entry that only advances the clock by
-    /// which leases expire. The first tick is proposed soon after the election, or leases would
-    /// never expire while leaders keep changing.
+    /// which leases expire. The first tick comes soon after the election, so that leases age even
+    /// if leaders keep changing.
     has_ticked: bool,
     /// The index of the last maintenance entry. The next one waits until this one is applied.
     proposed: Index,
@@ -135,8 +135,8 @@ fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
     // The stored replies are also too large if they help to fill a quota that is 7/8 used. They are
-    // part of the self-expiring data (`passing_bytes`), which counts against the quota only where
-    // it exceeds half of it.
+    // part of the self-expiring data (`passing_bytes`), of which only the excess over half the
+    // quota counts as used.
     let holds_up =
         || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())

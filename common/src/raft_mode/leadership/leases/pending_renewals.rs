@@ -32,8 +32,8 @@ const WAITING_MAX: usize = 65_536;
 /// - A majority of the voters has acknowledged it. It is in `unpolled` until it is sent to them,
 ///   then in `polls`, and is finally counted in `remembered`.
 ///
-/// Invariant: the fields of the first item and those of the second track the same renewals, in the
-/// same order.
+/// Invariant: `judged` and `unjudged` together track the same renewals, in the same order, as
+/// `remembered`, `polls` and `unpolled`.
 #[derive(Debug, Default)]
 pub(super) struct PendingLeaseRenewals {
     judged: VecDeque<(LeaderRequestOrigin, Answered)>,
