@@ -43,8 +43,8 @@ impl Watcher {
         poll_fn(|context| self.items.poll(context)).await
     }
 
-    /// Returns whether the watch is receiving changes promptly. It is `false` if the node was down
-    /// or cut off from the cluster when this watcher last waited for changes.
+    /// Returns `false` if changes may be delayed: the node was down or cut off from the cluster
+    /// when this watcher last waited for changes.
     pub fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Relaxed)
     }

@@ -38,9 +38,9 @@ fn empty_value(subject: &str) -> UsageWarning {
     UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyStdin)
 }
 
-/// Warns that a command such as `distdbctl lock NAME`, which holds its lock until stdin ends, will
-/// release it immediately. That happens after `&` in a script, and under cron and systemd. Returns
-/// `None` if stdin will stay open.
+/// Returns a warning if stdin will end immediately, for a command such as `distdbctl lock NAME`,
+/// which holds its lock only until stdin ends. That happens after `&` in a script, and under cron
+/// and systemd.
 fn released_at_once(effect: &str, advice: &str) -> Option<UsageWarning> {
     let cause = why_stdin_ends_at_once()?;
     let message = format!("warning: {effect} at once, because {cause}; to keep it, {advice}");

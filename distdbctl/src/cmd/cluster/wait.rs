@@ -36,8 +36,9 @@ impl WaitArgs {
     }
 }
 
-/// Runs the `wait` command. It does two things that a `wait` line in `distdbctl batch` doesn't:
+/// Runs the `wait` command. It differs from a `wait` line in `distdbctl batch` in three ways:
 ///
+/// - It supports `wait rollout`.
 /// - With `--session`, `wait key` first lets the node catch up with what the session has seen.
 /// - If the node is an agent (it forwards requests to a member), the wait survives the agent's
 ///   switch to another member.

@@ -28,7 +28,7 @@ pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
         );
     }
     // If there is a reason not to run the translated `txn` command, an error message will print it
-    // as a suggestion. Keep secrets out of that message: replace the transaction's text with a
+    // as a suggestion. So if the transaction's text may contain a secret, replace it with a
     // placeholder.
     if line.reason().is_some()
         && let [text] = line.operands.as_mut_slice()

@@ -195,8 +195,8 @@ impl RewritableCommandLine {
         }
     }
 
-    /// Removes `--prefix` (or `-prefix`, `--recurse`, `-recurse`), and returns whether it did. For
-    /// `--prefix=app/`, the value `app/` becomes the first operand. Does nothing if there are
+    /// Removes `--prefix` (or `-prefix`, `--recurse`, `-recurse`), and returns whether it was on.
+    /// For `--prefix=app/`, the value `app/` becomes the first operand. Does nothing if there are
     /// several such flags.
     pub(super) fn take_prefix_flag(&mut self) -> bool {
         let names = ["--prefix", "-prefix", "--recurse", "-recurse"];

@@ -101,9 +101,9 @@ fn remote_host(endpoint: &str) -> Option<&str> {
     (!is_local && !is_socket && !host.is_empty() && host != "localhost").then_some(host)
 }
 
-/// Translates etcdctl's output format flags. If they ask for JSON or another machine-readable
-/// format, the command is not run, only suggested to the user: distdbctl's JSON has different
-/// fields, so a script written for etcdctl couldn't read it.
+/// Translates etcdctl's output format flags. With a machine-readable format, as in `-w json`, the
+/// command is only suggested, not run: a script written for etcdctl would find none of its fields
+/// in distdbctl's JSON. `-o json` is distdbctl's own flag, and is left alone.
 fn translate_output_format(line: &mut RewritableCommandLine) {
     for names in [["-w", "--write-out"], ["-o", "--output"]] {
         match line.peek_value(&names).and_then(OsStr::to_str) {

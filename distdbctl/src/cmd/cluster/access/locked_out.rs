@@ -32,7 +32,7 @@ const DNS_SERVER: &str = "distdb-dns";
 struct ConnectedUser {
     user: String,
     /// The names under which an access rule can refer to this Unix user: the user name, the uid,
-    /// and `@GROUP` for each of the user's groups.
+    /// and `@name` and `@gid` for each of the user's groups.
     names: Vec<String>,
     programs: Vec<String>,
 }

@@ -444,9 +444,9 @@ impl LegacyBackupAttempt {
     /// Warns that the backup lacks the fencing tokens of released locks, if any lock may have been
     /// released.
     ///
-    /// The daemon doesn't report released locks, so they are inferred. Each key change uses up a
-    /// revision, and so does each request that takes or queues for a lock. Revisions that neither
-    /// the key changes nor the current holders and waiters explain may belong to released locks.
+    /// The daemon doesn't report released locks, so they are inferred. Taking or queueing for a
+    /// lock uses up a revision without changing a key. So revisions that neither the key changes
+    /// nor the current holders and waiters explain may belong to released locks.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
@@ -550,8 +550,9 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Reads the versions of each of `keys`, from `floor` (the oldest revision not yet compacted)
-    /// up to `revision`. Returns one list per key, of pairs (revision of the change, version).
+    /// Reads the history of each of `keys`: its version as of `floor` (the oldest revision not yet
+    /// compacted), and its later versions up to `revision`. Returns one list per key, of pairs
+    /// (revision of the change, version).
     fn versions(
         &mut self,
         keys: &[&Key],

@@ -18,8 +18,7 @@ use crate::term::error::CliError;
 #[derive(Debug, Default)]
 pub(super) struct PieceRequester {
     /// Whether the node can send backup data as binary frames instead of base64; `None` if it has
-    /// not been asked yet. It is reset at the start of each backup, because the connection may be
-    /// new.
+    /// not been asked yet. Each `backup` request resets this, because the connection may be new.
     has_frames: Option<bool>,
 }
 

@@ -69,8 +69,8 @@ pub(super) struct SuspectPair {
     first: usize,
     second: usize,
     /// For each value of `hash_a XOR hash_b` (the two nodes' state hashes), the number of
-    /// comparisons that gave it. Writes in flight give a different value each time. A value that
-    /// keeps recurring means that the nodes' data really differs.
+    /// comparisons that gave it. If one value dominates, the nodes' data really differs, and writes
+    /// in flight are not the cause.
     ///
     /// The value can recur even under load, because a state hash is the XOR of one hash per
     /// replication mode. If one mode differs, writes that both nodes have applied in other modes
@@ -80,8 +80,8 @@ pub(super) struct SuspectPair {
 
 impl SuspectPair {
     /// Returns whether the state hashes in two fresh statuses of the nodes still differ. If both
-    /// nodes have applied the same writes (same Raft index and causal clock), it also records how
-    /// the hashes differ. `is_lasting` later checks whether the same difference keeps recurring.
+    /// report the same applied Raft index and causal clock, it also records how the hashes differ.
+    /// `is_lasting` later checks whether the same difference keeps recurring.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
