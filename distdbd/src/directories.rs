@@ -153,9 +153,9 @@ impl SocketDir {
             .filter(|directory| directory.exists())
             .try_for_each(check_owner)
         {
-            // A directory belongs to another user. If this check runs as root, only warn: the
-            // daemon itself may run as that user. That is so with the package, where only root can
-            // read the settings to check them.
+            // A directory belongs to another user. If this check runs as root, only warn, because
+            // the daemon may run as that other user. A packaged daemon does, and only root can read
+            // its settings to check them.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }

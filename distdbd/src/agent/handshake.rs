@@ -51,8 +51,8 @@ pub(crate) struct AgentHello {
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
     /// Proof that the agent has its `--join` token, sent instead of `claim` if that token is
-    /// already marked as used. Unlike `claim`, it can't create a new enrolment. It only lets an
-    /// expired or replaced agent enrol again with the same key.
+    /// already marked as used. Unlike `claim`, it can't enrol a new or revoked agent. It only lets
+    /// an expired or replaced agent enrol again with the same key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,

@@ -44,8 +44,8 @@ const ANSWERS_WITHOUT_LINK_MAX: u32 = 3;
 const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 
 /// In a large cluster, nodes dial less often: each member beyond this number adds
-/// [`PAUSE_PER_MEMBER`] to the minimum pause between attempts. Otherwise a node that joins or
-/// starts would be flooded with handshakes, each as costly as dozens of messages.
+/// [`PAUSE_PER_MEMBER`] to the minimum pause between attempts. The reason is that all members dial
+/// a node that joins or starts, and each handshake costs as much as dozens of messages.
 const SMALL_CLUSTER_MEMBERS: usize = 8;
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 

@@ -107,8 +107,8 @@ impl PeerPortRebinder {
 }
 
 /// Whether another node may be trying to connect to this one: a member is disconnected, this node
-/// has not joined yet, or its view of the cluster has changed. The caller skips its DNS look-up
-/// otherwise, so that an idle, healthy node makes none.
+/// has not joined yet, or its view of the cluster has changed. If not, and the machine still has
+/// the bound address, the caller skips its DNS look-up. So an idle, healthy node makes none.
 fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
     // Any change of the cluster view counts. It may be a new invitation, and the invited node is

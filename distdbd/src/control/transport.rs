@@ -45,9 +45,9 @@ impl ClientReadHalf {
         }
     }
 
-    /// Waits until the client has disconnected completely. It returns at least [`HANGUP_POLL`]
-    /// after the client has stopped sending, which leaves time to handle the client's last
-    /// requests.
+    /// Waits until the client has disconnected completely. It returns no sooner than
+    /// [`HANGUP_POLL`] after the client has closed its sending side, which leaves time to handle
+    /// the client's last requests.
     pub(super) async fn hangup(&self) {
         match self {
             Self::Socket(socket) => {

@@ -84,11 +84,11 @@ impl Keyring {
         })
     }
 
-    /// Switches to the pending private key, which completes a join or a key rotation. `key` is its
-    /// public key. The node must already have recorded `key` durably as its own.
+    /// Switches to the pending private key, which completes a join or a key rotation. The argument
+    /// `key` is its public key, which the node must already have recorded durably as its own.
     ///
-    /// Returns a blocking closure that renames the file `key.next` to `key`. Returns `None` if no
-    /// pending key matches.
+    /// Returns a blocking closure that renames the file `key.next` to the file `key`. Returns
+    /// `None` if no pending key matches.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,

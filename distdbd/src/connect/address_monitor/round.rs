@@ -26,8 +26,8 @@ use crate::peers::address_findings::BetterAddress;
 use crate::peers::handshake::HandshakeError;
 use crate::peers::{PeerInput, PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// While the advertised address works, the node asks a connected member to test it only in every
-/// n-th round of checks. This is n. Only one such member is asked, however large the cluster is.
+/// While the advertised address works, the node asks only one connected member to test it, once in
+/// this many rounds of checks. So the load does not grow with the cluster's size.
 const IDLE_ROUNDS: usize = 3;
 
 /// A routine check of the advertised address asks at most this many peers of each kind to dial it:

@@ -43,13 +43,13 @@ const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
 /// 2 Mbit/s.
 const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 
-/// How long a large request that an agent relays may stall, before it counts as arriving too
-/// slowly. This allows for a lost packet, which stalls the agent's link for a while.
+/// How far a large request that an agent relays may fall behind its minimum transfer rate, before
+/// it counts as too slow. This allows for a lost packet, which stalls the agent's link for a while.
 const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Keeps the agents of one role from taking all of this node's connections. They may hold at most
-/// this many times as many as remain free. With 3, that is three quarters of those available to
-/// them.
+/// Keeps the agents of one role from taking all of this node's connections. Together they may hold
+/// at most this multiple of the number that remains free. With 3, that is three quarters of the
+/// connections available to them.
 const ROLE_FACTOR: usize = 3;
 
 /// The memory that a connection may use even if the budget for all clients is exhausted: enough for
@@ -63,8 +63,8 @@ const PARTS: usize = 4;
 /// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-/// Scales a user's memory for watches with `--user-limit`: the user gets this many bytes for each
-/// open request that the flag allows.
+/// A user's memory limit for watches is this many bytes multiplied by `--user-limit`, but at most a
+/// quarter of `WATCHES_BYTES_MAX`. So a value below the flag's default also allows fewer watches.
 const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
 
 /// The bytes of watch memory that one semaphore permit stands for. With one permit per byte, the
@@ -270,8 +270,9 @@ impl ClientMemoryBudget {
     }
 }
 
-/// Tracks the memory that one client connection uses. Each change also updates the total of its
-/// user, and the total of all clients. Dropping it subtracts the connection's bytes from both.
+/// Tracks the memory that one client connection uses, either for open requests or for unread
+/// replies. Each change also updates the total of its user, and the total of all clients. Dropping
+/// it subtracts the connection's bytes from both.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemoryShare {
     all: Arc<AtomicUsize>,

@@ -27,8 +27,8 @@ pub(super) const LINE: &str = "0 twin";
 /// The text with which logs and errors report that two processes have run as the same member.
 pub(crate) const CAUSE: &str = "this node has a twin: another process has run as the same member, from a copy or clone of \
      the same data directory";
-/// What to do if two processes have run as the same member. All messages about that problem include
-/// this text.
+/// The advice for the operator of a node that has a twin: another process that has run as the same
+/// member.
 pub(crate) const ADVICE: &str = "stop both, and replace the node: distdbctl member invite --name NAME, then join with an empty \
      directory. To override, start it once with --moved; see distdbctl help restore";
 

@@ -41,8 +41,8 @@ pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 /// A log segment that is open for direct I/O.
 ///
 /// Direct I/O writes whole blocks, so each append must rewrite the partly filled last block.
-/// Invariant: if `end` is set, `buffer` holds that block's bytes up to `end`, starting at its first
-/// aligned address.
+/// Invariant: if `end` is set, the aligned part of `buffer` begins with that block's bytes up to
+/// `end`.
 #[derive(Debug)]
 pub(crate) struct DirectIoSegment {
     file: File,
@@ -84,8 +84,8 @@ impl DirectIoSegment {
         }
         while !bytes.is_empty() {
             // Split a large write only at block boundaries, so that no sector is written in two
-            // steps. A power failure between the steps would leave the sector with half of its new
-            // bytes. Recovery would take that for corruption, not for a torn write.
+            // steps. A power failure between the steps would leave the sector with only some of its
+            // new bytes. Recovery would take that for corruption, not for a torn write.
             let (piece, rest) =
                 bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - offset_in_block(offset)));
             match self.write_blocks(offset, piece) {

@@ -15,8 +15,8 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 /// Each time the log grows by this many bytes, the thread that fills the next segment with zeros
 /// skips one pause. So it can write zeros four times as fast as the log grows.
 ///
-/// It starts when the current segment is half full, and so has no pauses left once that is three
-/// quarters full.
+/// Filling begins when the current segment is half full. So no pause is left by the time that the
+/// segment is three quarters full.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
 /// The capacity of the channel that tells the thread that fills a log segment with zeros to skip a
