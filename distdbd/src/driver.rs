@@ -58,8 +58,9 @@ use crate::peers::{
 };
 use crate::process::{SystemdNotifier, watchdog};
 
-/// The most client and peer inputs that one iteration of the event loop handles. A large batch
-/// shares the cost of one disk write, but makes its first clients wait longer.
+/// One iteration of the event loop takes at most this many further client inputs after its first
+/// input, and as many peer inputs. A large batch shares the cost of one disk write, but makes its
+/// first clients wait longer.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
 /// One iteration of the event loop stops taking inputs once their total size exceeds this limit.

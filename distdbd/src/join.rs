@@ -69,11 +69,11 @@ pub(super) struct WireJoinRequest {
 struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
-    /// If the join is accepted: some other members of the cluster, with their keys. The new node
-    /// needs them if the accepting member fails before it has sent the full member list.
+    /// If the join is accepted: some other members of the cluster, in case the accepting member
+    /// fails before it has sent the full member list.
     ///
-    /// The new node needs the keys to trust those members. It can't rely on their proofs for the
-    /// join token, because a removed member can still compute such a proof.
+    /// The new node needs their keys to trust them. It can't rely on their proofs for the join
+    /// token, because a removed member can still compute such a proof.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
@@ -222,9 +222,8 @@ async fn check_introduction(
     seeds: &JoinSeeds,
     ours: &PeerLinkClusterView,
 ) -> Result<(), HandshakeError> {
-    // Skip the check if `distdbd recover` has never run on this cluster, since then no node was
-    // dropped. Each recovery starts a new "generation", so this is the case in the first
-    // generation.
+    // Each `distdbd recover` starts a new "generation" of the cluster. Skip the check in the first
+    // generation, since no recovery has dropped any node yet.
     let generation =
         ours.generation.filter(|generation| generation.has_left_behind(Generation::default()));
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {

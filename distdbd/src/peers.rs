@@ -116,11 +116,11 @@ pub(crate) enum PeerInput {
     Queried(oneshot::Sender<Report>),
     /// The survey of the other members for an `explain` request has ended.
     Surveyed(Box<SurveyedExplainRequest>),
-    /// A request to register a new agent (a daemon that relays clients, but stores no data), or to
-    /// renew an agent's registration.
+    /// A request to enrol a new agent (a daemon that relays clients, but stores no data), or to
+    /// renew an agent's enrolment.
     Enrol(Box<AgentEnrolRequest>),
     /// The connection to an agent has opened or closed. `index` identifies the agent: it is the
-    /// index of the Raft log entry that registered the agent.
+    /// index of the Raft log entry that enrolled the agent.
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at the address of this member.
     PortClosed(NodeId),

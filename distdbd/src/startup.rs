@@ -54,7 +54,7 @@ fn unix_us() -> u64 {
 /// Sleeps, and then returns the Unix time in microseconds. A restore or a recovery derives its new
 /// revision from that time, so a longer sleep gives a higher revision.
 ///
-/// The sleep lasts [`RESTORE_PAUSE`]. It is a little longer if that is needed to put the new
+/// The sleep lasts [`RESTORE_PAUSE`]. It is extended if a short extra wait is enough to put the new
 /// revision well above `reached`, the highest revision so far.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());

@@ -37,8 +37,8 @@ pub(crate) struct BackgroundWriteDisk {
     /// The next WAL segment file, while a background thread preallocates it by writing zeros.
     /// `None` if no preallocation is running.
     filling: Option<SegmentPreallocation>,
-    /// The next WAL segment file, preallocated and ready for use. The first write to that file
-    /// resets this to `None`.
+    /// The next WAL segment file, once its disk space is allocated or assumed to be. The first
+    /// write to that file resets this to `None`.
     spare: Option<PreallocatedSegment>,
     /// Whether an fsync is already queued that makes the current size of the preallocated WAL
     /// segment (`spare`) durable. This avoids queueing a second one.

@@ -39,8 +39,8 @@ const SHORT_BYTES_MAX: usize = 4 * 1024;
 /// same default timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The send queue that must shrink before a client request may proceed: that of broadcast-mode
-/// writes, or that of writes forwarded to the leader.
+/// The send queue, if any, that must shrink before a client request may proceed: that of
+/// broadcast-mode writes, or that of writes forwarded to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackpressureGate {
     /// No peer's send queue delays this client input. It only waits for earlier inputs from the

@@ -128,8 +128,8 @@ impl Driver {
         self.node.other_members().map(|member| of(member.id, &member.name)).collect()
     }
 
-    /// Returns the problems that `distdbctl explain` reports about this daemon, such as low memory,
-    /// a slow disk or a slow link. Empty if all is well.
+    /// Returns the problems that this daemon has found, for `distdbctl explain` and `top`. Examples
+    /// are low memory, a member's slow disk, or a slow link. Empty if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
         let mut facts = Vec::from_iter(self.fencing.finding(&own));

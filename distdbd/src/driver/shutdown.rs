@@ -304,9 +304,8 @@ impl Driver {
         Ok(())
     }
 
-    /// At shutdown, warns if this node has causal-mode writes that it may not have sent to any
-    /// peer. Skipped if the node was removed from the cluster, because the removal logs its own
-    /// warning.
+    /// At shutdown, warns if this node has causal-mode writes that may exist on no other node.
+    /// Skipped if the node was removed from the cluster, because the removal logs its own warning.
     fn warn_of_unsent_writes(&self) {
         let is_removed = self.node.raft().is_some_and(|raft| raft.standing() == Standing::Removed);
         let unsent = self.node.unsent_causal_writes();

@@ -34,7 +34,7 @@ pub(crate) struct DialBackRequest {
     hello: Greeting,
     dial_back: String,
     /// Authenticates a requester that has no cluster yet: the id of its cluster secret, and a proof
-    /// that it knows that secret. `None` if the requester is a member.
+    /// that it knows that secret. `None` if the requester is a member, or has no secret.
     secret: Option<(InvitationId, [u8; 32])>,
 }
 

@@ -109,9 +109,9 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // If another node's data was found next to the data directory, look again. It counts as
-            // possibly this node's own data, under a former host name, only while no node is
-            // running on it. Its owner may have started since.
+            // If a stopped node's data was found next to the data directory, look again. That data
+            // may be this node's own, under a former host name. But it may also belong to another
+            // node, which has started since.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;

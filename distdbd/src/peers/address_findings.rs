@@ -29,8 +29,8 @@ struct Findings {
     members: BTreeMap<NodeId, FailedAddress>,
 }
 
-/// An address that this node would rather advertise than its current one, but can't yet, because
-/// not all members can reach it.
+/// An address that this node would rather advertise than its current one. It switches only once all
+/// members have been able to reach it there for some time.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
     /// Alternative addresses to list in join tokens. The first is this node's preferred address,

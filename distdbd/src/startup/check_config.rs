@@ -64,8 +64,8 @@ fn check_serving(
     directories::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
     socket::check_vacant(socket_path)?;
     access.check()?;
-    // Skip the check of the trace file if its directory does not exist yet, but will be created at
-    // startup, as the data directory, the socket's directory or a parent of those.
+    // Don't check the trace file if its directory is missing now, but will be created at startup.
+    // The daemon creates the data directory, the socket's directory, and their parents.
     let is_created = |path: &&PathBuf| {
         let parent =
             path.parent().filter(|parent| !parent.as_os_str().is_empty() && !parent.exists());

@@ -20,9 +20,9 @@ use crate::join::discovery::PendingClusterInit;
 const INIT_TIME: Duration = Duration::from_secs(120);
 
 impl Driver {
-    /// Handles `init`, the request to create a cluster. If this node already has a cluster, replies
-    /// at once. Otherwise passes the request to the background task that finds or creates the
-    /// cluster, and returns `None`; the reply comes later.
+    /// Handles `init`, the request to create a cluster. Replies at once if this node already has a
+    /// cluster, and fails if it is joining one with a token. Otherwise passes the request to the
+    /// task that finds or creates the cluster, and returns `None`; the reply comes later.
     pub(super) fn init(
         &self,
         id: RequestId,

@@ -36,7 +36,7 @@ impl LoginThrottle {
             return Ok(());
         };
         // Don't throttle a caller who may not send this request at all. Only logins of existing
-        // etcd users are throttled, so the caller could learn which users exist.
+        // etcd users are throttled, so throttling would show that caller which users exist.
         let is_limited = node.permit(&mut call.clone()).is_ok() && !is_gateway(node, call);
         let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());
