@@ -1,4 +1,4 @@
-//! A node routes each key to its consistency mode, and implements what all modes share: watches,
+//! A node routes each key to its replication mode, and implements what all modes share: watches,
 //! waits and status reports.
 //!
 //! A cluster that was bootstrapped in raft or causal mode runs both modes over the same links. The
@@ -135,7 +135,7 @@ pub type Task = protocol::Task<Snapshot>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The ids of this node and its cluster, and the member list. Despite the field's name, it is
-    /// used in every consistency mode.
+    /// used in every replication mode.
     pub broadcast: membership::Record,
     /// The mode in which the cluster was created.
     pub mode: Mode,
@@ -208,7 +208,7 @@ pub struct Node {
     known_backup: Option<(Time, LastBackup)>,
     watches: Watches,
     /// The hash of the mode table when the watches were last updated for it. A different hash means
-    /// that watched keys may have moved to another consistency mode.
+    /// that watched keys may have moved to another replication mode.
     watched_modes_digest: u64,
     waits: ClientWaitConditions,
     /// Whether the code that drives this node, such as the daemon, builds the replies to invitation
@@ -230,7 +230,7 @@ pub struct Node {
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
     /// This node's pending confirmation that a prefix has no keys here, which is needed before the
-    /// prefix's consistency mode can change. It is
+    /// prefix's replication mode can change. It is
     /// `(Raft index of the mode change, position in causal mode's log)`.
     ///
     /// The confirmation waits until that position is on disk. Otherwise a crash could bring deleted
@@ -581,7 +581,7 @@ impl Node {
         }
     }
 
-    /// Passes `input` to the protocols of all three consistency modes: broadcast, raft and causal.
+    /// Passes `input` to the protocols of all three replication modes: broadcast, raft and causal.
     fn step_all(&mut self, now: Time, input: &Input, effects: &mut Effects<Self>) {
         if let Some(input) = input.clone().inward() {
             self.step_broadcast(now, input, effects);

@@ -109,7 +109,7 @@ pub enum Outcome {
     },
     /// An internal command that has no result was applied, such as a clock tick.
     Ticked,
-    /// A request to change a prefix's consistency mode was accepted, but is still pending. It takes
+    /// A request to change a prefix's replication mode was accepted, but is still pending. It takes
     /// effect once every member has confirmed that it stores no keys with that prefix.
     ModeAwaited {
         /// The index of the log entry that requested the mode change.
@@ -374,16 +374,16 @@ fn written(revision: u64, previous: Option<Value>) -> Written {
 /// Why a command was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refused {
-    /// The consistency mode of a prefix can't be changed while keys with that prefix exist.
+    /// The replication mode of a prefix can't be changed while keys with that prefix exist.
     HasKeys,
-    /// The command needs a key in raft mode, but the key is in this other consistency mode.
+    /// The command needs a key in raft mode, but the key is in this other replication mode.
     OtherMode(Mode),
     /// The client has already used this request id for a different command.
     OtherCommand,
     /// The request id is too old to be remembered, so it is unknown whether the command has already
     /// been executed.
     Forgotten,
-    /// Too many prefixes already have their own consistency mode.
+    /// Too many prefixes already have their own replication mode.
     TooManyModes,
     /// This version can't decode the command, or the command is invalid.
     Unreadable,
@@ -417,7 +417,7 @@ pub enum Refused {
     Future,
     /// The session table, which detects retries, has no space for another client.
     TooManyClients,
-    /// Another change of a prefix's consistency mode is still in progress.
+    /// Another change of a prefix's replication mode is still in progress.
     OtherChange,
     /// The transaction would remove too many keys.
     TooManyKeys,

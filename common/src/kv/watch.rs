@@ -49,7 +49,7 @@ pub struct Watch {
     /// The id that the client chose for its watch request. Every message of the watch repeats it.
     pub id: Option<Id>,
     pub selection: Selection,
-    /// The consistency modes that the watched keys are in; a prefix can span several. Each mode has
+    /// The replication modes that the watched keys are in; a prefix can span several. Each mode has
     /// its own revision counter. The revision that the watch reports as its progress is that of
     /// `modes[0]`.
     pub modes: Vec<Mode>,

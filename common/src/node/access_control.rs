@@ -42,7 +42,7 @@ struct AccessCheckedRead {
     request: Request,
     /// The cached result of [`Self::check_access`]. It is reset when the access rules change.
     verdict: Option<Result<Option<Visible>, Failure>>,
-    /// For a watch: the consistency modes in which the last message had `more` set, so that the
+    /// For a watch: the replication modes in which the last message had `more` set, so that the
     /// client awaits the rest of a batch. The batch's final message must then be sent even if the
     /// access rules hide all its events.
     unfinished: BTreeSet<Option<Mode>>,

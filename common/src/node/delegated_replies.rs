@@ -33,7 +33,7 @@ impl Node {
     }
 
     /// Returns whether the reply to `request` needs data that Raft's state machine does not have.
-    /// There are two cases. A `list` may have to include keys of other consistency modes. And the
+    /// There are two cases. A `list` may have to include keys of other replication modes. And the
     /// daemon may have to add an invitation's token, or a backup's data.
     pub(super) fn needs_contribution(&self, request: &Request) -> bool {
         if let Request::List(range) = request {
@@ -57,7 +57,7 @@ impl Node {
             RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
-            // This page of a `list` was handed over in case keys of other consistency modes must be
+            // This page of a `list` was handed over in case keys of other replication modes must be
             // merged in. It turns out that the whole prefix is in raft mode, so send the page as it
             // is.
             RaftReplyPartContent::Page(range, page)

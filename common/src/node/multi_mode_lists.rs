@@ -15,7 +15,7 @@ use crate::protocol::Answer;
 const BEHIND_RETRY_MS: u64 = 20;
 
 impl Node {
-    /// Returns whether a `list` of `range` may have to merge keys from several consistency modes.
+    /// Returns whether a `list` of `range` may have to merge keys from several replication modes.
     /// It also returns `true` if the prefix is all in raft mode now, but that could change before
     /// the request is answered.
     pub(super) fn may_span_modes(&self, range: &Range) -> bool {
@@ -28,7 +28,7 @@ impl Node {
         }
     }
 
-    /// Builds the answer to a `list` whose keys are in several consistency modes. `header` and the
+    /// Builds the answer to a `list` whose keys are in several replication modes. `header` and the
     /// page `replicated` come from raft mode; this node's causal and broadcast keys are merged in.
     pub(super) fn mixed_list(&self, header: Header, range: &Range, replicated: List) -> Answer {
         // Mark the answer as a local read: the keys of the other modes may be stale.

@@ -244,7 +244,7 @@ impl PrefixSnapshot {
 }
 
 /// Returns the cluster's current revision in raft mode, from a count-only scan of `prefix`. The
-/// scan works even if some keys under `prefix` use another consistency mode.
+/// scan works even if some keys under `prefix` use another replication mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;

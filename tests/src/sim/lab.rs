@@ -1,4 +1,4 @@
-//! Selects the consistency mode that a run tests. The tests call a mode a "lab".
+//! Selects the replication mode that a run tests. The tests call a mode a "lab".
 
 use std::fmt;
 use std::str::FromStr;

@@ -197,7 +197,7 @@ impl Causal {
         self.modes.resolver_of(key.as_str()).unwrap_or_default()
     }
 
-    /// Updates this node's copy of the table that assigns each key prefix its consistency mode. The
+    /// Updates this node's copy of the table that assigns each key prefix its replication mode. The
     /// table is stored in Raft, and `revision` is its revision there.
     pub fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
         if self.modes.digest() != modes.digest() {

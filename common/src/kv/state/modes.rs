@@ -37,7 +37,7 @@ impl State {
         Ok(Outcome::ModeAwaited { change: step.index })
     }
 
-    /// Checks whether `prefix` may be given the consistency mode in `rule`. Existing keys must
+    /// Checks whether `prefix` may be given the replication mode in `rule`. Existing keys must
     /// never change their mode. This method sees only the replicated (raft-mode) keys; each member
     /// checks its causal and broadcast keys separately.
     ///
@@ -55,7 +55,7 @@ impl State {
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
-    /// Whether any existing raft-mode key would be affected by setting the consistency mode of
+    /// Whether any existing raft-mode key would be affected by setting the replication mode of
     /// `prefix`. The longest configured prefix decides a key's mode: if `a/b/` has its own setting,
     /// its keys don't count for `a/`.
     fn has_keys_of_row(&self, prefix: &str) -> bool {

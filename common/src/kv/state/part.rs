@@ -42,7 +42,7 @@ pub enum Part {
     Once(OnceId, once::Done),
     /// A client's session, or one of its writes.
     Session(session::Row),
-    /// The most recent request to change a prefix's consistency mode, among those that need every
+    /// The most recent request to change a prefix's replication mode, among those that need every
     /// member to confirm that the prefix is empty.
     ModeChange(ModeChange),
     Invitation(Invitation),

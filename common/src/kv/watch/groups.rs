@@ -35,7 +35,7 @@ pub(super) struct WatchFilter {
 /// slots.
 type WatchGroup = Vec<(Arc<WatchFilter>, BTreeSet<RequestId>)>;
 
-/// The up-to-date watches of one consistency mode, indexed by the key or prefix that they watch.
+/// The up-to-date watches of one replication mode, indexed by the key or prefix that they watch.
 #[derive(Debug, Default)]
 pub(super) struct WatchGroups {
     of_keys: BTreeMap<Key, WatchGroup>,
