@@ -18,8 +18,10 @@ pub const LAMPORT_PEER_MAX: u64 = 1 << 52;
 /// The largest valid Lamport clock: the largest integer that all JSON readers represent exactly.
 pub const LAMPORT_MAX: u64 = (1 << 53) - 1;
 
-/// The most concurrent values of a key that one write replaces. Each node lets clients add only
-/// about a thousand values to a key. But several nodes can do so at once, so this limit is higher.
+/// The most concurrent values of a key that one write can replace.
+///
+/// A node stops adding values to a key at about a thousand. A key can still collect many more,
+/// because several nodes may add values at the same time.
 pub const REPLACES_MAX: usize = 16_384;
 
 /// The most bytes that a write takes in a message or a WAL record.
@@ -98,8 +100,8 @@ impl Write {
         *dot == self.dot && *revision == self.lamport
     }
 
-    /// The write's approximate size in memory, and the most bytes that it takes in a message or a
-    /// record.
+    /// Estimates the write's size in memory, in bytes. The estimate is also an upper bound on its
+    /// encoded size in a message or a WAL record.
     pub fn weight(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |value| value.as_bytes().len());
         let actor = self.actor.as_ref().map_or(0, Actor::bytes);

@@ -9,7 +9,8 @@ use crate::history::{Action, Observed, Operation, Outcome};
 /// characters.
 const VALUE_CHARS: usize = 20;
 
-/// A row of the table: an operation, and whether to mark it with `*`.
+/// One row of a printed table of operations. If the flag is set, the row gets a `*`, which marks it
+/// as part of a linearizability violation.
 pub(super) type HistoryTableRow<'a> = (&'a Operation, bool);
 
 /// Formats operations as a table, in the order of invocation. Times are in milliseconds.

@@ -16,7 +16,8 @@ pub(super) fn swap(from_value: &str, to_value: &str, from: u64, to: u64) -> Oper
     answered(action, Observed::Stored, from, to)
 }
 
-/// A get that was answered.
+/// Builds a read of the test key that returned `value`. It was invoked at `from` and answered at
+/// `to`, in milliseconds.
 pub(super) fn get(value: impl Into<Option<&'static str>>, from: u64, to: u64) -> Operation {
     answered(Action::Get, Observed::Got(value.into().map(str::to_owned)), from, to)
 }

@@ -74,8 +74,8 @@ pub struct ClusterFormation {
     /// Whether the last discovery round found another node that is also trying to create the
     /// cluster.
     has_rival: bool,
-    /// The nodes that have contacted this node while looking for a cluster. Only those are kept
-    /// that try to create the cluster or are in `--initial-members`, and at most [`MEMBERS_MAX`].
+    /// The nodes that have contacted this node while looking for a cluster, up to [`MEMBERS_MAX`].
+    /// A node is recorded only if it tries to create the cluster, or is in `--initial-members`.
     contacts: BTreeMap<NodeId, BootstrapContact>,
 }
 
@@ -165,8 +165,9 @@ pub enum Step {
     Create(ClusterId),
     /// Report this reason why the node has no cluster yet.
     Wait(String),
-    /// Proposes the cluster secret, with which new nodes join. The field is the secret's hash. This
-    /// has no effect if the cluster already has a secret, and is repeated until it has one.
+    /// Propose the secret with this hash as the cluster secret, which new nodes use to join. This
+    /// has no effect if the cluster already has a secret. The task keeps sending this step until
+    /// the cluster has one.
     Offer(Verifier),
 }
 
@@ -190,13 +191,14 @@ impl ClusterFormation {
         Round::new(self.node_info(own), intent, self.contacts.values())
     }
 
-    /// Answers `caller`, a node that is looking for its cluster. Returns this node's own status,
-    /// and further nodes that `caller` should contact. `secret` is this cluster's record of the
-    /// secret that `caller` authenticated with, if it has one. Spec: Ask.
+    /// Answers `caller`, a node that is looking for its cluster. Returns this node's status, and
+    /// further nodes that `caller` should contact. Returns `None` if `caller` tries to create a
+    /// cluster, but can't be recorded as doing so.
     ///
-    /// While this node has no cluster, it must record each caller that tries to create one, so that
-    /// rival creators learn of each other. Returns `None` if it can't: its table is full, or the
-    /// caller's address is invalid.
+    /// `secret` is the secret that `caller` has authenticated with, or `None` if this node's
+    /// cluster does not know it.
+    ///
+    /// This is the action `Ask` in `Forming.tla`.
     pub fn answer(
         &mut self,
         own: &Hello,
@@ -214,6 +216,8 @@ impl ClusterFormation {
             let standing = ClusterFormationPhase::Member(cluster, acceptance);
             return Some((DiscoveryNodeInfo { standing, ..self.node_info(own) }, Vec::new()));
         }
+        // Record each caller that tries to create a cluster, so that rival creators learn of each
+        // other. That fails if the table is full, or if the caller's address is invalid.
         let node = caller.node;
         let known = self.contacts.get(&caller.node);
         let was_candidate = caller.standing == ClusterFormationPhase::Candidate

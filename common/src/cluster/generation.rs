@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::Index;
 
-/// How far `distdbd recover` advances the Raft log index, at least. The key revision also jumps by
-/// this amount if the wall clock is wrong; normally the new revision is derived from that clock.
+/// The minimum amount by which `distdbd recover` advances the Raft log index.
+///
+/// Recovery also advances the key revision, normally to a value derived from the wall clock. If
+/// that clock is wrong, the revision advances by at least this amount instead.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
 /// A number that distinguishes a Raft log from before a `distdbd recover` from a log after it. It
@@ -27,13 +29,15 @@ impl Generation {
         (last > 0).then_some(Self(last / RECOVERY_GAP))
     }
 
-    /// Returns whether a peer has missed a `distdbd recover` that this node has gone through.
-    /// `unknown` is the peer's generation. Use this only for a peer that this node has never heard
-    /// of.
+    /// Whether a peer has missed a `distdbd recover` that this node has gone through. Use this only
+    /// for a peer that this node has never heard of.
     ///
-    /// A node's generation also rises with every 2^31 ordinary log entries, but that causes no
-    /// false alarm. Without a recovery, an unknown peer must have joined while this node was away.
-    /// Its log is then longer, so its generation is at least this node's.
+    /// `self` and `unknown` are the last Raft log indexes of this node and of the peer, divided by
+    /// 2^31. A recovery advances the index by at least 2^31, so a peer that missed it has the lower
+    /// number.
+    ///
+    /// Ordinary log growth causes no false alarm. Without a recovery, the unknown peer must have
+    /// joined while this node was away, so its log is the longer one.
     pub fn has_left_behind(self, unknown: Self) -> bool {
         self.0 > unknown.0
     }

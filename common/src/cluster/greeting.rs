@@ -42,8 +42,9 @@ impl From<&Keeping> for StorageLimits {
 pub struct Greeting {
     #[serde(flatten)]
     pub hello: Hello,
-    /// A number derived from the sender's Raft log, which each `distdbd recover` raises. It shows
-    /// whether the sender has missed a recovery.
+    /// The sender's last Raft log index, divided by 2^31. `distdbd recover` advances the index by
+    /// at least 2^31, so a sender that has missed a recovery has a lower number than the recovered
+    /// node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
     /// Whether the sender wants only a summary of the receiver's Raft log and members

@@ -69,10 +69,10 @@ pub enum Purpose {
     /// The dialled node sends its diagnostic report, for `debug bundle`; then the connection ends.
     Report,
     /// The dialled node sends its diagnostic report plus its recent activity, for `distdbctl top`.
+    /// Release 0.2.0 refuses such connections.
     ///
-    /// The activity contains key names, so it is not sent for a plain `Report`: a requester of
-    /// release 0.2.0 would fail to redact them. A node of that release refuses `Activity`
-    /// connections.
+    /// This is separate from `Report` because the activity contains key names. Release 0.2.0 also
+    /// requests reports, and would not redact those names.
     Activity,
 }
 

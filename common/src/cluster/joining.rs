@@ -89,7 +89,7 @@ pub struct Claim {
     pub proof: [u8; 32],
 }
 
-/// The answer to an [`Application`].
+/// A member's answer to a node's request to join the cluster ([`Application`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     pub reception: Reception,

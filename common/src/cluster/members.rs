@@ -22,7 +22,8 @@ pub const REMOVED_MAX: usize = 1_024;
 pub const MEMBER_BYTES_MAX: usize =
     2 * (NAME_BYTES_MAX + 2) + ADDRESS_BYTES_MAX + 2 + 2 * 10 + size_of::<Keys>();
 
-/// The maximum encoded size of one removed member: its id and the number of its removal.
+/// The most bytes that the record of a removed member takes when encoded. The record has two `u64`
+/// varints of up to 10 bytes each: the node id, and the removal's sequence number.
 pub const REMOVED_BYTES_MAX: usize = 2 * 10;
 
 /// The upper bound for the counters in a member list received from a peer. It applies to each
@@ -116,7 +117,6 @@ impl Members {
         self.by_name.get(name)
     }
 
-    /// Returns the member with this id.
     pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
         let index =
             || self.by_name.values().rev().map(|member| (member.id, member.name.clone())).collect();

@@ -67,8 +67,8 @@ pub(crate) struct Membership {
     is_unsaved: bool,
     /// Whether a [`Record`] was handed to the disk and is not durable yet.
     is_syncing: bool,
-    /// When the membership state was last seen to be fully saved. Outgoing messages wait for that
-    /// save, so an old time here reveals a stalled disk.
+    /// The last time at which outgoing messages were free to be sent. Messages are held back while
+    /// the membership state is being saved, so an old time reveals a stalled disk.
     sent_at: Time,
     /// Whether the last [`MembersView`] that was handed out is out of date.
     is_view_stale: bool,
@@ -239,7 +239,6 @@ impl Membership {
         &self.members
     }
 
-    /// Returns the member record of `node`, if this node knows that member.
     pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.get(node)
     }
@@ -269,8 +268,9 @@ impl Membership {
         self.is_syncing
     }
 
-    /// Records `now` if the membership state is fully saved, so that a stalled disk can later be
-    /// detected by how long ago that was. Call this after each batch of inputs.
+    /// Notes that outgoing messages could be sent at `now`, unless they are waiting for the
+    /// membership state to be saved. If that time (`sent_at`) stops advancing, the disk has
+    /// stalled. Call this after each batch of inputs.
     pub(crate) fn on_flush(&mut self, now: Time) {
         if !self.is_unsaved() && !self.is_syncing {
             self.sent_at = now;

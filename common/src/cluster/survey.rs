@@ -77,9 +77,10 @@ impl Knowledge {
         Report { report: serde_json::json!({ FIELD: self }) }
     }
 
-    /// Extracts a member's summary of its log and members from the [`Report`] that it sent. A
-    /// member of release 0.2.0 sends only its full diagnostic report, so its summary is estimated
-    /// from that.
+    /// Reads a member's Raft log position and member list from the [`Report`] that it sent.
+    ///
+    /// Release 0.2.0 does not send these as a separate field. They are then estimated from the
+    /// diagnostic data in the report.
     pub fn of_report(Report { report }: &Report) -> Option<Self> {
         if let Some(knowledge) = report.get(FIELD) {
             return Self::deserialize(knowledge).ok();
@@ -187,8 +188,9 @@ impl Survey {
         survey
     }
 
-    /// Records that `member` has connected to the node that runs this survey. The member then
-    /// counts as running, even if it can't be dialled back.
+    /// Records that `member` is running, because it has connected to this node. The member is also
+    /// queued to be asked for its state. Until it answers, it is recorded as `Silent`, which means
+    /// running but without an answer.
     pub fn add_caller(&mut self, member: Member) {
         self.add(&member);
         self.record(member, Response::Silent);
@@ -232,20 +234,21 @@ impl Survey {
         self.strangers = strangers;
     }
 
-    /// Records the nodes that connected to this node, but appear to have missed its
-    /// `distdbd recover`. Other unknown nodes are listed separately, in [`Self::strangers`].
+    /// Records the nodes that have connected to this node, but appear to belong to the cluster as
+    /// it was before this node went through `distdbd recover`. Other unknown nodes are in
+    /// [`Self::strangers`].
     pub fn set_left_behind(&mut self, left_behind: Vec<Member>) {
         self.left_behind = left_behind;
     }
 
-    /// Iterates over the nodes that claim to be members from before a recovery. Their claims are
-    /// not authenticated.
+    /// Iterates over the nodes that claim to be members, but appear to have been cut off from the
+    /// cluster by a `distdbd recover`. Their claims are not authenticated.
     pub fn left_behind(&self) -> impl Iterator<Item = &Member> {
         self.left_behind.iter()
     }
 
-    /// Records why this node could not listen for incoming connections during the survey. Listening
-    /// is how it notices members that it does not know.
+    /// Records why this node could not listen for connections while it asked the other members for
+    /// their state. Without listening, it can't notice members that it does not know.
     pub fn set_listen_error(&mut self, error: String) {
         self.listen_error = Some(error);
     }
@@ -277,8 +280,8 @@ impl Survey {
         self.responses.remove(&member);
     }
 
-    /// Iterates over the summaries of their logs and member lists that the queried members have
-    /// sent.
+    /// Iterates over the answers received so far. Each describes one member's Raft log and member
+    /// list.
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {
             Response::Knows(knowledge) => Some(&**knowledge),

@@ -187,8 +187,10 @@ impl Accounts {
         self.switch.changes << 1 | u64::from(self.is_enabled())
     }
 
-    /// Returns the rows for a snapshot or a backup. There are none until the first change, so that
-    /// earlier versions can read the snapshots of a cluster without accounts.
+    /// Returns the etcd users, roles and authentication setting as rows for a snapshot or a backup.
+    ///
+    /// A cluster that has never had a user or a role yields no rows. Older releases can therefore
+    /// still read its snapshots.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
         let users = self.users.iter().map(|(name, user)| Row::User(name.clone(), Arc::clone(user)));
         let roles =

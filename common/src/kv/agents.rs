@@ -76,9 +76,10 @@ pub struct AgentEnrolment {
 }
 
 impl AgentEnrolment {
-    /// Whether the agent's enrolment should be renewed now. `absence_ms` is how long the agent
-    /// wants to stay enrolled while it is disconnected. If that differs from the stored value, the
-    /// renewal is due sooner.
+    /// Whether the agent's enrolment should be renewed now.
+    ///
+    /// `absence_ms` is the agent's current setting for how long it may be disconnected before its
+    /// enrolment expires. If the agent has changed that setting, the renewal is due sooner.
     pub fn is_due(&self, now: Stamp, absence_ms: u64) -> bool {
         let is_same = self.absence_ms == absence_ms.min(ABSENCE_MS_MAX);
         let interval_ms = if is_same { self.renewal_ms() } else { RENEWAL_MS_MIN };
@@ -134,7 +135,8 @@ pub enum Row {
     /// An agent that has expired or was replaced, but may enrol again with the same key. Written
     /// from cluster version 5 on.
     Former(NodeName, Box<AgentEnrolment>),
-    /// An agent that has not enrolled again since a restore. Written from cluster version 5 on.
+    /// An agent from a restored backup that has yet to enrol again, because backups omit agents'
+    /// credentials. Snapshots contain this row from cluster version 5 on.
     Awaited(NodeName, AwaitedAgent),
 }
 
@@ -143,10 +145,10 @@ pub enum Row {
 #[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
-    /// Another agent has the requested name, so the requesting agent must retry later. If it may
-    /// replace that agent, the member proposes the replacement to Raft. `is_returning` is true if
-    /// the requesting agent had the name before.
+    /// The requesting agent must retry later, because another agent has its name. If the other
+    /// agent can be replaced, the member that handles the request also proposes that to Raft.
     AwaitsName {
+        /// Whether the requesting agent had this name before.
         is_returning: bool,
     },
     /// The agent may enrol. The member proposes the request to Raft, and waits until that log entry
@@ -210,17 +212,17 @@ impl Agents {
             .is_some_and(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
-    /// Whether an agent has ever enrolled with the public key `key`. Only the invitations that are
-    /// still stored are searched.
+    /// Whether any stored invitation was used by an agent with the public key `key`.
     pub fn has_known(&self, key: PublicKey) -> bool {
         self.invitations.iter().any(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
     /// Decides on an agent's request to enrol, without changing the agent table.
     ///
-    /// - `enrolled`: the Raft log index of the agent's latest enrolment, if known. An older
-    ///   enrolment in this table does not count.
-    /// - `logged`: the timestamp of the last applied log entry. `now` may be later.
+    /// - `enrolled`: the Raft log index of the agent's latest enrolment, if known. If this table
+    ///   has only an older enrolment, the verdict is not `Enrolled`.
+    /// - `logged`: the timestamp of the last applied log entry. An enrolment that has expired by
+    ///   `now`, but not by `logged`, may still be renewed.
     pub fn judge(
         &self,
         request: &AgentEnrolRequest,
@@ -232,9 +234,9 @@ impl Agents {
         if let Some(known) = known.filter(|known| Some(known.index) >= enrolled) {
             return AgentVerdict::Enrolled(known);
         }
-        // The enrolment looks expired or outdated, but was valid as of the last applied log entry
-        // (`logged`). Only the Raft log decides on expiry. So let the member propose a renewal,
-        // which succeeds if its log timestamp is early enough.
+        // Only the timestamps in the Raft log decide whether an enrolment has expired. If it was
+        // still valid at the last applied entry, propose a renewal, even if it looks expired or
+        // outdated here. The renewal succeeds if it is logged before the enrolment expires.
         if self.get(&request.name, request.key, logged).is_some() {
             return AgentVerdict::MayEnrol;
         }
@@ -327,9 +329,8 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // An agent's key may use each invitation only once, unless the agent returns after it
-            // expired or was replaced. Otherwise a revoked agent, which still has the invitation's
-            // token in its settings, could simply enrol again.
+            // Refuse an agent that has used this invitation before. A revoked agent still has the
+            // invitation's token in its settings, and must not be able to enrol with it again.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }
@@ -373,8 +374,10 @@ impl Agents {
         }
     }
 
-    /// Applies the log entry at `index`, which enrols an agent or renews its enrolment. Several
-    /// members may propose the same request.
+    /// Applies the log entry at `index`, which enrols an agent or renews its enrolment.
+    ///
+    /// Several members may propose the same request. The duplicates have no effect, because an
+    /// enrolment is renewed only when that is due.
     pub(super) fn on_enrol_request(
         &mut self,
         enrol_request: &AgentEnrolRequest,
@@ -391,8 +394,8 @@ impl Agents {
                 self.enrolled.insert(name.clone(), next);
             }
         } else if let Ok(invitation) = self.check(enrol_request, now) {
-            // An agent that enrols again knows only the secrets of its previous enrolment, so keep
-            // them.
+            // An agent that returns after it expired or was replaced keeps the secrets that it
+            // shared with the cluster. It would not know a new secret.
             let kept_secrets = self.returning(enrol_request, now).map(|former| former.secrets);
             if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
                 self.drop_expired(now);
@@ -427,8 +430,9 @@ impl Agents {
         true
     }
 
-    /// Forgets all ended enrolments of the agent name `name`, so that their keys can't enrol again
-    /// with their old invitations. Returns one of those enrolments, if there were any.
+    /// Prevents the expired or replaced agents named `name` from enrolling again with their old
+    /// invitations. Such a return requires a record in `former`, so this deletes those records.
+    /// Returns one of them, if there were any.
     fn bar_former(&mut self, name: &NodeName) -> Option<AgentEnrolment> {
         let [first, last] = [u8::MIN, u8::MAX].map(|byte| (name.clone(), PublicKey([byte; 32])));
         let keys: Vec<_> = self.former.range(first..=last).map(|(key, _)| key.clone()).collect();

@@ -56,10 +56,12 @@ pub enum Command {
     /// Each id comes with the log index of the lease's last logged grant or renewal. If a later
     /// entry has renewed the lease, it is not ended.
     Expire(Vec<(LeaseId, u64)>),
-    /// Converts all leases that are renewed only in memory into leases that are renewed and expired
-    /// through the Raft log, and restarts their TTLs. The leader uses this short entry if all of
-    /// them have expired, but the disk is too full for an `Expire` entry. From cluster version 3
-    /// on.
+    /// Switches all leases that are renewed in memory to being renewed through the Raft log, and
+    /// restarts their TTLs. From cluster version 3 on.
+    ///
+    /// This is the leader's fallback when all these leases have expired, but the disk is too full
+    /// for an `Expire` entry that lists them. This entry is tiny, and afterwards the leases expire
+    /// by the log's timestamps, without being listed.
     LogLeases,
     /// Sets the cluster secret, with which new nodes join, if the cluster has none. The field is
     /// the hash of the secret that a member was started with. From cluster version 3 on.

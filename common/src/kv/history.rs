@@ -98,9 +98,9 @@ pub struct History {
     events: Vector<Event>,
     deleted: KeyMap<DeletionRevision>,
     index: HistoryKeyIndex,
-    /// An index from wall-clock time to revision. Each pair is `(unix_ms, revision)`, with the last
-    /// revision made at or before that time by the leaders' clocks. Both increase from pair to
-    /// pair.
+    /// An index for finding the revision that was current at a given wall-clock time. It holds
+    /// `(unix_ms, revision)` pairs, in ascending order of both. The times come from the leaders'
+    /// clocks.
     ///
     /// The newest revisions may be missing: a revision is added only when a change with a later
     /// time follows it.
@@ -108,9 +108,8 @@ pub struct History {
     /// The compaction revision: the oldest revision that can be read.
     floor: u64,
     bytes: u64,
-    /// How many of the history's `bytes` are in memory only. A snapshot saves the changes at the
-    /// compaction revision without their old values and user identities, and this is the size of
-    /// those parts.
+    /// The part of `bytes` that snapshots leave out. For the oldest readable revision (`floor`), a
+    /// snapshot omits the keys' previous values and who changed them.
     unsaved_bytes: u64,
     /// A running hash of all changes so far, including compacted ones.
     digest: u64,
@@ -174,9 +173,9 @@ impl History {
         let set_back =
             last.and_then(|last| set_back_between(last.author.unix_ms, author.unix_ms, revision));
         self.set_back = set_back.or(self.set_back);
-        // The index from time to revision (`times`) needs only the last revision for each time. So
-        // add the previous change only now, when a change with a later time and revision follows
-        // it.
+        // If several revisions have the same timestamp, the index `times` stores only the last one.
+        // A revision is known to be the last only when a later timestamp arrives. So this indexes
+        // the previous change, not the new one.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         if let Some(last) = last.filter(is_later) {
@@ -199,9 +198,10 @@ impl History {
         let event = self.events.get_mut(at).expect("it was just seen");
         event.kind = kind;
         event.after = after;
-        // Always add a merged change to the per-key index. That index normally samples every eighth
-        // version of a key, to keep lookups short. A merge can skip or reset version numbers, and
-        // so miss the version that would have been sampled.
+        // Index this change, which now combines two writes to the key in one transaction. Normally
+        // only every eighth version of a key is indexed, to keep lookups short. Combining writes
+        // skips a version number, or resets it after a delete, so that eighth version could be
+        // missed.
         self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
             return;
@@ -228,13 +228,11 @@ impl History {
         self.floor
     }
 
-    /// Checks whether `revision` was skipped by a restore from a backup, which makes the revision
-    /// jump. If so, returns the end of the gap: the next revision with a change, or `latest` if
-    /// there is none. `revision` must not be compacted.
+    /// If a restore from a backup has skipped `revision`, returns the next revision that has a
+    /// change, or `latest` if there is none. `revision` must not be compacted.
     ///
-    /// A client may know a skipped revision from before the restore, but its changes are lost. The
-    /// gap begins after the backup's last change of a key. It is recognised by its length alone, so
-    /// this also works for backups made by older releases.
+    /// A restore makes the revision jump ahead. A client may still know a skipped revision from
+    /// before the restore, but that revision's changes are lost.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
         let is_gap =
             |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
@@ -245,6 +243,8 @@ impl History {
         }
         let at = self.position(revision);
         let change = |at| self.events.get(at).map(|event| event.revision);
+        // A restore shows only as a long run of revisions without a change, starting after the
+        // backup's last change. No marker is needed, so backups of older releases work too.
         let previous = at.checked_sub(1).and_then(change).unwrap_or(0).max(self.floor);
         let next = change(at).unwrap_or(latest);
         is_gap(previous, next).then_some(next)
@@ -260,14 +260,14 @@ impl History {
         self.set_back.filter(|set_back| set_back.revision >= self.floor)
     }
 
-    /// Compacts the history up to the revision `floor`. [`Self::sweep`] frees the memory later.
-    ///
-    /// For the changes at `floor` itself, the keys' old values stay in memory, because lagging
-    /// watches need them. They are left out of snapshots, where they could take most of the space,
-    /// as when `floor` deleted all keys.
+    /// Compacts the history, so that `floor` becomes the oldest readable revision. [`Self::sweep`]
+    /// frees the memory later.
     pub fn compact(&mut self, floor: u64) {
         if floor > self.floor {
             self.floor = floor;
+            // Snapshots omit the values that were replaced at revision `floor`. Those could fill
+            // most of a snapshot, for example if that revision deleted all keys. They stay in
+            // memory, because lagging watches need them.
             let at_floor = self.since(floor).take_while(|event| event.revision == floor);
             self.unsaved_bytes = at_floor.map(|event| event.weight() - event.base_weight()).sum();
         }
@@ -360,8 +360,8 @@ impl History {
     /// there is none. If that change is compacted, returns some revision below the compaction
     /// revision.
     ///
-    /// If a clock was set back, the history may pass `unix_ms` more than once. The last time
-    /// counts.
+    /// If the clock was set back, the time `unix_ms` may have occurred more than once. This uses
+    /// its latest occurrence.
     pub fn first_behind(&self, unix_ms: u64) -> Option<u64> {
         self.events.back().filter(|newest| newest.author.unix_ms > unix_ms)?;
         let earlier = partition_point(&self.times, |(time, _)| *time <= unix_ms);
@@ -452,9 +452,8 @@ impl History {
         )
     }
 
-    /// Returns a short batch of the changes of `key`, newest first. The batch covers the revisions
-    /// from `from` up to the key's next entry in the sparse per-key index. If there is no such
-    /// entry, it ends at `last`, the revision of the key's latest change.
+    /// Finds the earliest few changes of `key` from the revision `from` on, and yields them in
+    /// reverse order. `last` is the revision of the key's latest change.
     fn first_changes_since<'a>(
         &'a self,
         key: &Key,
@@ -462,6 +461,8 @@ impl History {
         last: u64,
     ) -> impl Iterator<Item = &'a Event> {
         let from = from.max(self.floor);
+        // Each change links to the key's previous change. Follow those links back, from the key's
+        // next indexed change, or from its latest change if none is indexed.
         self.chain(key, from, self.index.next(key, from).unwrap_or(last)).map(|(_, event)| event)
     }
 
@@ -562,10 +563,11 @@ impl History {
 }
 
 impl Event {
-    /// Adds this change to the sparse per-key index, in two cases:
+    /// Adds this change to the index of changes by key, if lookups need it there.
     ///
-    /// - It is sampled, as about every eighth change of a key is.
-    /// - Its revision changed many keys, and a search among them would miss it without the index.
+    /// About every eighth change of a key is indexed, and lookups follow links from those to the
+    /// others. A change in a very large revision is also indexed if a binary search of that
+    /// revision would miss it.
     fn add_to_index(&mut self, index: &mut HistoryKeyIndex) {
         let [before, after] =
             [&self.before, &self.after].map(|item| item.as_ref().map(|item| item.version));
@@ -576,8 +578,9 @@ impl Event {
 
     /// The estimated size of a change in bytes, without its user and the key's old value.
     ///
-    /// A text key's length is not counted, because all releases must compute the same size. A
-    /// binary key can be long, so its length is added.
+    /// All releases must compute the same size, and older ones don't count the key's length. So the
+    /// length is added only for binary keys, which can be long, and which those releases don't
+    /// support.
     fn base_weight(&self) -> u64 {
         CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
     }

@@ -33,7 +33,8 @@ const CORE_STEPS_MAX: u64 = 100_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub key: String,
-    /// The client and the arrival time of the answer at which the history stops being linearizable.
+    /// Identifies the first answer that makes the history non-linearizable: which client received
+    /// it, and when.
     pub last: (usize, Duration),
     /// Values that were read although no write can have stored them.
     pub invented: Vec<String>,

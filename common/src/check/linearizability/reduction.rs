@@ -49,20 +49,22 @@ pub(super) struct ReducedHistory {
     pub(super) optional_deletes: Vec<Duration>,
 }
 
-/// A group of operations that are adjacent in every linearization, such as a put and the gets that
-/// saw its value.
+/// Operations that take effect one after another, with no other operation in between. An example is
+/// a put, followed by the gets that read its value. The linearizability search orders these blocks
+/// instead of single operations.
 ///
-/// Block A must precede block B if A's earliest return (`deadline`) is before B's latest invocation
-/// (`release`). These two times are not an interval: if a get begins after its put has returned,
-/// their block's `deadline` is before its `release`.
+/// Block A must come before block B if any operation of A returned before any operation of B was
+/// invoked.
 #[derive(Debug)]
 pub(super) struct LinearizationBlock {
     pub(super) kind: LinearizationBlockKind,
-    /// When the last of this block's operations was invoked. Any operation outside the block that
-    /// returned earlier must be linearized before the block.
+    /// The latest invocation time in this group of operations. The group can't be linearized until
+    /// all other operations that returned before this time have been.
     pub(super) release: Duration,
-    /// When the first of this block's operations returned. Any operation outside the block that was
-    /// invoked later must be linearized after the block.
+    /// The earliest return time in this group of operations. The group is linearized as one unit,
+    /// so all of it must precede any other operation invoked after this time.
+    ///
+    /// This is earlier than `release` if, for example, a get began after its put had returned.
     pub(super) deadline: Duration,
 }
 
@@ -70,7 +72,7 @@ pub(super) struct LinearizationBlock {
 /// and after the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationBlockKind {
-    /// A put and its gets: afterwards the key exists.
+    /// A put, followed by the gets that read its value. The key exists afterwards.
     Write,
     /// A delete that found something: the key exists before, but not after.
     Remove,
@@ -86,8 +88,8 @@ struct OperationsOnValue<'a> {
     /// found in the history.
     put: Option<Duration>,
     release: Duration,
-    /// The earliest time at which the write of this value, or a read of it, returned. `None` until
-    /// some answer shows that the write took effect.
+    /// The time by which this value must have been written. It is the earliest return time among
+    /// the write and the value's reads. `None` while no answer shows that the write took effect.
     deadline: Option<Duration>,
     /// If the write is a swap, the value that it replaces.
     from: Option<&'a str>,
@@ -151,13 +153,13 @@ impl ReducedHistory {
     }
 }
 
-/// One key's operations, grouped for the linearizability search. `clusters` maps each value to the
-/// operations that wrote or read it. The other fields hold operations that are not tied to a value.
+/// One key's operations, sorted into categories for the linearizability search.
 #[derive(Debug, Default)]
 struct KeyOperationsByOutcome<'a> {
+    /// For each value, the operations that wrote or read it.
     clusters: BTreeMap<&'a str, OperationsOnValue<'a>>,
-    /// One entry for each answered operation that involves no value: a delete, or a get that found
-    /// nothing.
+    /// The answered deletes, and the gets that found no value. Each entry describes one operation:
+    /// its effect on the key, and when it was invoked and returned.
     blocks: Vec<LinearizationBlock>,
     optional_puts: Vec<Duration>,
     optional_deletes: Vec<Duration>,
@@ -197,9 +199,11 @@ impl<'a> KeyOperationsByOutcome<'a> {
     }
 }
 
-/// Builds a block (operations that must be adjacent in a linearization) from the write and the
-/// reads of each stored value. If a swap replaced one value with another, both values share a
-/// block. Returns `None` if the swaps contradict each other.
+/// Merges the write and the reads of each value into one block, which the linearizability search
+/// orders as a unit.
+///
+/// If a compare-and-swap replaced value A with B, nothing can come between them. Their two blocks
+/// are then merged too. Returns `None` if the compare-and-swaps contradict each other.
 fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<LinearizationBlock>> {
     let is_there = |cluster: &OperationsOnValue<'_>| cluster.deadline.is_some();
     let mut next = BTreeMap::new();
@@ -233,10 +237,11 @@ fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<Lineariz
 }
 
 /// Marks the values that preceded `value` as certainly written. If a compare-and-swap from A to
-/// `value` took effect, the key must have held A. The same goes for a swap that wrote A, and so on.
+/// `value` took effect, the key must have held A. This repeats if A also came from a
+/// compare-and-swap.
 ///
-/// Returns `None` if no operation wrote such a value. With `may_exist_at_start`, it counts as the
-/// key's initial value instead.
+/// Returns `None` if A occurs nowhere else in the history. If `may_exist_at_start` is set, A is
+/// assumed to be the key's initial value instead.
 fn confirm_swapped_values<'a>(
     value: &str,
     clusters: &mut BTreeMap<&'a str, OperationsOnValue<'a>>,
@@ -261,11 +266,11 @@ fn confirm_swapped_values<'a>(
     Some(())
 }
 
-/// Whether two groups of adjacent operations must each precede the other, so that no linearization
-/// exists. Example: put A, put B, and a get of A run one after another. The group "put A, get A"
-/// must then be both before and after put B.
+/// Whether two `blocks` must each come before the other, which rules out any linearization. This
+/// quick check spares the full search, which could take long.
 ///
-/// This is a shortcut: the full search could take long to find the same violation.
+/// Suppose that put A, put B and a get that reads A run one after another. Put A and the get form
+/// one block, because no write may separate them. But put B ran after one and before the other.
 fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
@@ -274,9 +279,9 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     });
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
-        // Look for a block that must both precede and follow `block`. The first `before` blocks
-        // must precede it: each has an operation that returned before one of `block`'s began. Then
-        // check whether any of those must also follow `block`.
+        // X must precede Y if `X.deadline < Y.release`. The list is sorted by `deadline`, so its
+        // first `before` entries must precede `block`. There is a cycle if `block` must also
+        // precede one of them. It suffices to test the one with the latest `release`.
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

@@ -23,7 +23,7 @@ use super::reduction::{LinearizationBlockKind, ReducedHistory};
 /// The result of searching for a linearization of one key's operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationResult {
-    /// The operations have a valid order.
+    /// The key's operations are linearizable.
     Order,
     /// No valid order exists.
     NoOrder,
@@ -66,25 +66,28 @@ struct LinearizationSearchState {
     is_present: bool,
 }
 
-/// How many unanswered puts and deletes a partial linearization assumes to have taken effect. Lower
-/// counts are never worse, because they leave more of these operations to explain later answers.
+/// Counts the unanswered puts and deletes that the linearizability search has so far assumed to
+/// have taken effect.
 #[derive(Debug, Clone, Copy, Default)]
 struct OptionalOpsUsed {
     puts: usize,
     deletes: usize,
 }
 
-/// The states that the linearizability search has already visited, so that it can skip repeats. For
-/// each state, it records how few unanswered puts and deletes were enough to reach it.
+/// The states that the linearizability search has already visited, so that it can skip repeats.
+/// Each state maps to the lowest counts of unanswered puts and deletes used to reach it.
 #[derive(Debug, Default)]
 struct VisitedStates {
     reached: BTreeMap<LinearizationSearchState, Vec<OptionalOpsUsed>>,
 }
 
 impl VisitedStates {
-    /// Records a partial linearization as visited. Returns `false` if the search can skip it,
-    /// because an earlier visit reached the same state using no more unanswered puts and no more
-    /// unanswered deletes.
+    /// Records a visit to a state of the linearizability search. Returns `false` if the search can
+    /// skip this visit.
+    ///
+    /// Each unanswered put or delete can be used once, to explain some answer. Suppose that an
+    /// earlier visit to this state had at least as many of both kinds left. Then this visit can't
+    /// find anything new.
     fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
@@ -127,16 +130,15 @@ pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> Lineariz
     LinearizationResult::NoOrder
 }
 
-/// The choices for the next step of the linearizability search. Each is the index of a block (a
-/// group of adjacent operations), and there is at most one for each kind of block.
-///
-/// `deadline` is the earliest return among the blocks that are not ordered yet. An unanswered put
-/// or delete that was invoked later can't come next.
+/// The groups of operations (blocks) that the linearizability search may order next. It holds at
+/// most one block of each kind, as an index into `ReducedHistory::blocks`.
 #[derive(Debug, Default)]
 struct LinearizationCandidates {
     write: Option<usize>,
     remove: Option<usize>,
     void: Option<usize>,
+    /// The earliest return time among the operations that the search has yet to order. An
+    /// unanswered put or delete can come next only if it was invoked by this time.
     deadline: Duration,
 }
 
@@ -145,10 +147,10 @@ impl LinearizationCandidates {
         let first = linearized.all_before;
         let others = first + 1..reduced.blocks.len();
         let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
-        // A block of operations can't come next if another remaining block had returned an answer
-        // before this block's last operation began. So find the earliest such return (`deadline`).
-        // Blocks are sorted by it: `first` is limited by the second block, and all other blocks by
-        // `first`.
+        // A block of operations may come next only if all its operations were invoked before any
+        // other remaining block returned an answer. Each block's `deadline` is its earliest return,
+        // and `blocks` is sorted by that time. So check `first` against the second block's
+        // deadline, and all other blocks against the deadline of `first`.
         let deadline = reduced.blocks[first].deadline;
         let second_deadline =
             others.peek().map_or(Duration::MAX, |block| reduced.blocks[*block].deadline);

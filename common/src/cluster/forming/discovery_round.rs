@@ -9,8 +9,8 @@ use crate::cluster::forming::{
     DiscoveryNodeInfo, SecretAcceptance, Verdict,
 };
 
-/// The maximum number of addresses in a round. It exceeds the member limit because a machine may
-/// have several addresses.
+/// The most addresses that a node contacts in one attempt to discover its cluster. It exceeds the
+/// member limit because a machine may have several addresses.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
 /// One discovery round, in which a node without a cluster asks other nodes about theirs. It holds
@@ -25,18 +25,18 @@ pub struct Round {
     unasked: Vec<String>,
 }
 
-/// Where an address to contact during cluster discovery came from. The variants are ordered by how
-/// much an answer from that address is needed before this node creates a cluster:
-///
-/// - `InitialMember`: a node in `--initial-members`. Automatic creation needs an answer from that
-///   node, but not necessarily at this address.
-/// - `Seed`: an address from `--join`. Its silence blocks `init` without `--force`.
-/// - `Candidate`: a node that tries to create the cluster. Its silence also blocks automatic
-///   creation.
+/// How this node learned of an address that it contacts during cluster discovery. The source
+/// decides whether the node may create a cluster while that address does not answer. Later variants
+/// are stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DiscoveryAddressSource {
+    /// The address of a node in `--initial-members`. Creating the cluster automatically needs an
+    /// answer from that node, but any of its addresses will do.
     InitialMember,
+    /// An address from `--join`. If it does not answer, `init` requires `--force`.
     Seed,
+    /// The address of a node that tries to create the cluster. If it does not answer, this node
+    /// creates a cluster only on `init --force`.
     Candidate,
 }
 
@@ -169,10 +169,11 @@ impl Round {
         self.silent(DiscoveryAddressSource::Candidate)
     }
 
-    /// Describes, for the operator, one address that gave no usable answer during cluster
-    /// discovery. Only addresses whose source is `least` or a later variant are considered. An
-    /// address with a different secret is preferred to an unreachable one, because waiting does not
-    /// fix it.
+    /// Returns a message for the operator about one address that gave no usable answer during
+    /// cluster discovery.
+    ///
+    /// `least` selects the addresses to consider. `Candidate` means the nodes that try to create
+    /// the cluster, and `Seed` adds the `--join` addresses.
     fn silent(&self, least: DiscoveryAddressSource) -> Option<String> {
         let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, result))| match result {
@@ -184,6 +185,8 @@ impl Round {
                 Some((1, format!("{address} is unreachable: {why}")))
             }
         });
+        // Report a node with a different secret before an unreachable one, because waiting does not
+        // fix a wrong secret.
         described.min().map(|(_, text)| text)
     }
 

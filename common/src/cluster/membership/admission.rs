@@ -51,9 +51,10 @@ impl Membership {
             self.config.mode = mode;
             self.enter(now, cluster);
         }
-        // `host` is the member that accepted this node's join. This node's list may be outdated,
-        // and still have a disconnected member under `host`'s name. Give `host`'s entry a higher
-        // version (`epoch`), so that it replaces the old one.
+        // `host` is the member that has just accepted this node. Suppose that this node's member
+        // list is outdated, and has a different, disconnected node under the same name. Of two
+        // records with one name, the higher `epoch` wins. So raise the epoch of `host` to make it
+        // win.
         if let Some(holder) = self.members.named(&host.name)
             && ![host.id, self.config.node].contains(&holder.id)
             && !self.is_connected(holder.id)

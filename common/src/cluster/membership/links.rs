@@ -201,8 +201,10 @@ impl Membership {
     }
 
     /// Does the periodic membership work: finishes a pending key rotation if possible, and tells
-    /// the replication modes to send their heartbeats. Runs once per heartbeat interval, or once
-    /// per round of SWIM-style probes.
+    /// the replication modes to send their heartbeats.
+    ///
+    /// At first, the heartbeat timer calls this. Once the node has switched to SWIM-style failure
+    /// detection, each round of probes calls it instead.
     pub(crate) fn on_round(&mut self, now: Time) {
         self.finish_key_rotation_if_ready();
         self.actions.push(MembershipAction::Notify(now, MembershipEvent::Beat));

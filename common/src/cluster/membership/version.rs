@@ -73,8 +73,8 @@ impl Membership {
         self.spread_version();
     }
 
-    /// Sends the cluster version to a newly connected peer, unless its hello shows that it already
-    /// has that version.
+    /// Sends the cluster version to a newly connected peer, if the peer supports it but has not
+    /// adopted it yet. A peer reports its current cluster version as `hello.protocol_min`.
     pub(super) fn send_version(&mut self, hello: &Hello) {
         let has_changed =
             |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;

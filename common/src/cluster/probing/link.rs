@@ -10,15 +10,15 @@ use crate::time::Time;
 /// regularly.
 const GAP_INTERVALS: u32 = 2;
 
-/// For how many heartbeat intervals a peer must send regularly before its traffic serves as its
-/// heartbeat. If that traffic then stops, the peer is probed at once. "Regularly" means with no gap
-/// above [`GAP_INTERVALS`].
+/// After a peer has sent messages regularly for this many heartbeat intervals, the failure detector
+/// treats them as heartbeats. A pause of more than [`GAP_INTERVALS`] then triggers a probe at once.
 const STEADY_INTERVALS: u32 = 3;
 
 /// The message that the failure detector must send to a peer next.
 ///
-/// The variants are ordered so that the greatest pending one is enough. A probe (`Question`) also
-/// carries the answer to the peer's last probe, and any message is a sign of life.
+/// If several are pending, only the greatest variant is sent, because it includes the lesser ones.
+/// A probe (`Question`) also carries the answer to the peer's last probe, and any message is a sign
+/// of life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PendingProbeMessage {
     Nothing,
@@ -58,13 +58,14 @@ struct OpenProbe {
 pub(super) struct ProbedLink {
     pace: PeerTiming,
     heard: Time,
-    /// The arrival times `(first, last)` of the peer's latest unbroken series of messages, not
-    /// counting the failure detector's own traffic. A long series shows that the peer sends
-    /// regularly, so it is probed as soon as it stops.
+    /// When the peer began to send messages regularly, and when its latest message arrived. A long
+    /// pause restarts this period. The failure detector's own messages don't count.
+    ///
+    /// If a peer has been sending regularly for long enough, a pause triggers a probe at once.
     traffic_run: Option<(Time, Time)>,
-    /// When the last probe, or answer to a probe, arrived from the peer. Only these messages carry
-    /// the peer's replication state, so the rotation through all peers picks the peer for which
-    /// this time is oldest.
+    /// When the last probe, or answer to a probe, arrived from the peer. Routine probes go to the
+    /// peer for which this time is oldest. Other messages don't count, because they don't carry the
+    /// peer's replication state.
     exchanged: Time,
     open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
@@ -119,8 +120,10 @@ impl ProbedLink {
     }
 
     /// Handles a failure-detector message from the peer: a probe, an answer, or both. Returns
-    /// `Some` if it answers this node's outstanding probe. The value says which members, if any,
-    /// had been told that the answer was late.
+    /// `None` unless it answers this node's outstanding probe.
+    ///
+    /// While waiting for that answer, this node may have reported the peer to other members as a
+    /// suspect. The result says how widely that suspicion has spread.
     pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
@@ -191,9 +194,9 @@ impl ProbedLink {
         if self.has_open_probe() {
             return;
         }
-        // Backdate the start of the peer's silence to one heartbeat interval before its answer is
-        // expected. A peer that sent regular heartbeats would have been last heard about then, so
-        // the same timeouts suit probes and heartbeats.
+        // Choose the time from which the peer counts as silent. The timeouts are shared with
+        // heartbeats, where silence starts one interval before the next message is due. Do the same
+        // here: the answer is due one round trip from now, so subtract one interval from that.
         let mut since = saturating_sub_time(now + self.round_trip(), self.pace.interval);
         if self.is_steady() && !self.was_just_heard(now) {
             since = saturating_sub_time(now, self.pace.interval * STEADY_INTERVALS);
@@ -226,16 +229,16 @@ impl ProbedLink {
         }
     }
 
-    /// Spreads the suspicion of a peer whose answer to a probe is late. Returns whom to notify now:
-    /// a few helpers at first, and all members once another member confirms the silence. Returns
-    /// `None` if there is nobody new to notify.
+    /// If the peer's answer to a probe is overdue, returns which members to notify now. At first
+    /// these are a few members, which then probe the peer too. Once another member confirms the
+    /// silence, all members are notified. Returns `None` if there is nobody new to notify.
     ///
-    /// `unhealthy` lengthens the wait for the answer. It is raised if this node was recently
-    /// paused, or has suspected a peer wrongly (Lifeguard's local health multiplier).
+    /// The higher `unhealthy` is, the later an answer counts as overdue. It rises if this node was
+    /// recently paused, or has suspected a peer wrongly (Lifeguard's local health multiplier).
     pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
-        // Shorten the wait by half a heartbeat interval, to allow for timer jitter. This code runs
-        // once per interval, so a run that came slightly too early would delay the report by a
-        // whole interval.
+        // This check runs only once per heartbeat interval. If timer jitter made it run just before
+        // `wait` ends, the late answer would go unnoticed for another interval. So subtract half an
+        // interval from `wait`.
         let wait = (self.gap_max() * (1 + unhealthy)).min(self.pace.silence_max / 2);
         let is_overdue = self.has_waited(now, wait.saturating_sub(self.pace.interval / 2));
         let open_probe = self.open_probe.as_mut().filter(|_| is_overdue)?;

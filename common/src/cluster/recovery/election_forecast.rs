@@ -34,11 +34,11 @@ impl RaftConfigMembers {
 }
 
 impl History {
-    /// Returns the Raft configuration that was in effect at the log entry `last`. This predicts the
-    /// configuration of another node whose log ends there, assuming that no membership change
-    /// exists only in that node's log.
+    /// Returns the Raft configuration that was in effect at the log entry `last`. Returns `None` if
+    /// `last` is newer than this log's end, or was compacted into its snapshot.
     ///
-    /// Returns `None` if `last` is newer than this log's end, or was compacted into its snapshot.
+    /// This serves to guess the configuration of another node whose log ends at `last`. The guess
+    /// is wrong if that node has a membership change that this log lacks.
     pub(super) fn at(&self, last: EntryId) -> Option<&RaftConfigMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
@@ -77,8 +77,9 @@ impl NodeElectionKnowledge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ElectionForecast {
     Elects,
-    /// The election's outcome is uncertain because of these nodes. For each, either its Raft
-    /// configuration is unknown, or it would need `--join` to find the other nodes.
+    /// It is uncertain whether a leader can be elected, because of these nodes. A node is listed if
+    /// its Raft configuration is unknown. It is also listed if it can't find the other nodes, and
+    /// so can't vote, unless it is started with `--join`.
     Depends(BTreeSet<NodeId>),
     /// No voter can win, even if all are connected.
     Deadlocked,

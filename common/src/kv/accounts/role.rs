@@ -58,7 +58,9 @@ impl EtcdRole {
         Ok(Self::new(all))
     }
 
-    /// Returns the end of the merged range that grants `access` to `key`; `None` if there is none.
+    /// Returns the end of the contiguous key range, starting at `key`, to which this role grants
+    /// `access`. The range may span several permissions. Returns `None` if the role does not grant
+    /// `access` to `key`.
     pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&PermissionRangeEnd> {
         let within = |ranges| end_of_range_with(ranges, key);
         match access {

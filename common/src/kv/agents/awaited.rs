@@ -18,12 +18,13 @@ use crate::time::millis;
 /// agent has not enrolled again.
 pub const SERVICE_HOLD: Duration = Duration::from_mins(30);
 
-/// The most leases of one agent's services that are kept alive after a restore from a backup. The
-/// limit keeps the agent's record in a snapshot small. It is several times the number of clients
-/// that an agent accepts by default.
+/// The most leases that a restore from a backup extends for one agent, to keep its services listed.
+///
+/// The limit keeps the agent's record in a snapshot small. It still allows several leases for each
+/// client of an agent with the default client limit.
 const HELD_LEASES_MAX: usize = 10_000;
 
-/// The record of an agent in a backup, which has no credentials.
+/// What a backup stores about an agent. The agent's key and secrets are left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackedUpAgent {
     name: NodeName,
@@ -57,17 +58,19 @@ impl AwaitedAgent {
         now.log_ms.saturating_sub(self.since_ms) < millis(SERVICE_HOLD)
     }
 
-    /// Whether to report this agent as missing, because it has not enrolled again since a restore
-    /// from a backup. It is reported until it expires, and beyond that while the restore keeps its
-    /// services listed. Those services will vanish unless the operator enrols the agent.
+    /// Whether to report this agent as missing after a restore from a backup.
+    ///
+    /// The agent is reported until its allowed absence is over. If the restore has extended the
+    /// leases of its services, it is also reported until that extension ends. Those services will
+    /// vanish unless the operator enrols the agent again.
     fn is_reported(&self, now: Stamp) -> bool {
         let holds_services = !self.leases.is_empty() && self.is_within_hold(now);
         holds_services || !self.has_expired(now)
     }
 
-    /// Whether to keep the record of this agent, which has not enrolled again since a restore from
-    /// a backup. It is kept until the agent expires, but at least for [`SERVICE_HOLD`] after the
-    /// restore.
+    /// Whether the cluster still waits for this agent, which lost its enrolment in a restore from a
+    /// backup. The wait lasts for the agent's allowed absence or for [`SERVICE_HOLD`], whichever is
+    /// longer.
     pub(super) fn is_needed(&self, now: Stamp) -> bool {
         !self.has_expired(now) || self.is_within_hold(now)
     }
@@ -84,8 +87,9 @@ impl Agents {
         Self { awaited: agents.iter().take(AGENTS_MAX).map(row).collect(), ..Self::default() }
     }
 
-    /// Returns the agents to write to a backup: those that have not expired, and those whose
-    /// services are still kept listed after an earlier restore.
+    /// Returns the agents to write to a backup. These are all enrolled agents that have not
+    /// expired. If this cluster was itself restored from a backup, agents that are still reported
+    /// as missing are included too.
     pub(crate) fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
         let enrolled = self.enrolled.iter().filter(|(_, agent)| agent.remaining_ms(now) > 0);
         let enrolled = enrolled.map(|(name, agent)| (name, &agent.role, agent.absence_ms));
@@ -116,9 +120,12 @@ impl Agents {
         self.awaited.contains_key(name)
     }
 
-    /// During a restore from a backup, records that `lease` is kept alive for an agent that has yet
-    /// to enrol again. Adds that agent if it is unknown. Returns `false` if the agent already has
-    /// [`HELD_LEASES_MAX`] leases.
+    /// Records that a restore from a backup has extended `lease`, which belongs to a service of the
+    /// agent `name`. A restored agent must enrol again, and until then its services can't renew
+    /// their leases.
+    ///
+    /// Adds the agent if it is unknown. Returns `false`, without recording the lease, if the agent
+    /// already has [`HELD_LEASES_MAX`] leases.
     pub(in crate::kv) fn hold_lease(
         &mut self,
         (name, role): (NodeName, NodeName),
