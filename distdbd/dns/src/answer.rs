@@ -80,9 +80,11 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     Some(response.finish().into_target())
 }
 
-/// This machine's host name. If not all records fit in an answer, a hash selects which ones a
-/// client gets. For loopback clients the hash includes this name, so that different machines get
-/// different records. The name is read only once, to keep the selection stable.
+/// This machine's host name, used to choose a subset of addresses when not all fit in a DNS answer.
+///
+/// The choice normally depends on the client's IP address. Loopback clients have the same address
+/// on every machine, so the host name makes their subsets differ. It is read only once, to keep the
+/// choice stable.
 static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
 
 /// Warns once that a client without EDNS got a truncated answer. Some can't handle that: musl

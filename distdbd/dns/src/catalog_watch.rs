@@ -46,9 +46,9 @@ fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
         load(client, server, |_| {})?; // Unlike a watch, this works without a majority.
     }
     loop {
-        // Test whether this process's Unix user may read all services, by watching the single key
-        // `services/`. That watch is denied if access rules may hide any service. A list or watch
-        // of the whole prefix would not tell: it silently omits unreadable keys.
+        // Test whether this process's Unix user may read all services. The node denies a watch of
+        // the exact key `services/` whenever access rules may hide any key below it. A prefix watch
+        // can't serve as the test, because it silently omits unreadable keys.
         match client.watch(Watch::key(PREFIX)) {
             Ok(sentinel) => follow_all(client, server, sentinel)?,
             Err(error) if error.code() == Some(ErrorCode::Denied) => {
@@ -75,12 +75,11 @@ fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Res
     }
 }
 
-/// Loads the readable services, and keeps applying their changes. This is for a Unix user that may
-/// read only some services.
+/// Loads the services and keeps them up to date, for a Unix user that may read only some of them.
+/// Returns `Ok` when the caller must reload the services.
 ///
-/// A watch does not report that new access rules hide or reveal keys. So the loaded keys are
-/// periodically compared with a checksum from the node. Unless they match, this returns `Ok`, and
-/// the caller reloads the services.
+/// A change of the access rules can hide or reveal keys without any watch event. To detect that,
+/// this periodically compares the loaded keys with a checksum from the node.
 fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     let mut keys = VisibleKeys::default();
     let revision = load(client, server, |entry| keys.on_listed(entry))?;

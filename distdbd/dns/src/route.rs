@@ -9,8 +9,9 @@ pub(crate) const UDP_BYTES_MIN: u16 = 512;
 /// and the Internet often loses fragments.
 pub(crate) const UDP_BYTES_MAX: u16 = 1_232;
 
-/// The UDP response limit for clients with private addresses. HAProxy accepts this size, and does
-/// not fall back to TCP.
+/// The UDP response limit for clients with private addresses. It is this large for HAProxy, which
+/// accepts this size, but does not retry a truncated response over TCP. Public addresses get a
+/// lower limit, to prevent DNS amplification attacks.
 const PRIVATE_UDP_BYTES_MAX: u16 = 8_192;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

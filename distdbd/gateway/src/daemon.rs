@@ -36,8 +36,9 @@ pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 /// a delay, because the daemon reports its status without waiting for either.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long the gateway keeps its port open while its node is catching up with the leader, for
-/// example after a partition. During this time, it acts as if the node had no leader.
+/// How long the gateway waits for its node to catch up with the leader, for example after a
+/// partition, before it closes its port. The node is not ready during that time, so the gateway
+/// handles calls as it does during an election.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
 /// The delay before another attempt to publish the gateway's client URLs.
@@ -52,9 +53,10 @@ const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
 /// request on the monitoring connection has an id, so this identifies the answer.
 const STOP_NOTICE: u64 = 1;
 
-/// The connection on which the gateway polls distdbd's status. It also delays the daemon's
-/// shutdown: a stopping daemon keeps serving for a short time, unless the gateway has dropped this
-/// connection.
+/// The connection on which the gateway polls distdbd's status.
+///
+/// When the daemon shuts down, it first waits briefly for this connection to close, and keeps
+/// serving meanwhile. Dropping this therefore lets the shutdown proceed.
 #[derive(Debug)]
 pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
@@ -102,9 +104,9 @@ impl DaemonConnection {
         daemon.has_binary_keys =
             hello.features.iter().any(|feature| feature == common::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
-        // Requests must name their etcd user if the daemon can check users, or if the cluster may
-        // have users (version 3 or later). In the second case, this daemon may be too old to check
-        // them. It then refuses such requests, which is safer than serving them unchecked.
+        // Send the etcd user's name with each request if the daemon can check users' permissions.
+        // From cluster version 3 on, users may exist, so send it even to a daemon that is too old
+        // to check. That daemon then refuses the request, which is safer than serving it unchecked.
         daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
             || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))

@@ -50,8 +50,8 @@ pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct GatewaySettings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
-    /// Whether the daemon checks the permissions of etcd users. If not, the cluster has no etcd
-    /// users.
+    /// Whether the gateway has the daemon check the permissions of etcd users. This is `false` only
+    /// if the cluster is too old to have etcd users.
     pub(crate) has_auth: bool,
     pub(crate) token_ttl: Duration,
     pub(crate) txn_ops_max: usize,
@@ -202,8 +202,8 @@ impl NodeHandle {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// Counts the watch of a waiting lock or election towards `waiters_max` and `watches_max`,
-    /// until the guards are dropped. Fails at either limit.
+    /// Admits a Lock or Election call that has to wait. Until the guards are dropped, the call
+    /// counts towards `waiters_max`, and its watch towards `watches_max`. Fails at either limit.
     pub(crate) fn admit_waiter(&self) -> Result<[GaugeIncrementGuard; 2], Status> {
         static WAITERS: metrics::AtomicMetric = metrics::AtomicMetric::new();
         let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
@@ -332,8 +332,8 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    // A `Denied` error never maps to `Unavailable`. Test for it first anyway, because
-    // `Status::from` would log a warning for it.
+    // Rule out `Denied` first, only to avoid a side effect: `Status::from` logs every denial as a
+    // warning.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 

@@ -74,10 +74,9 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     if scan.span.key().is_some()
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
-        // If the batch has reached its size limit, this read's page comes back incomplete (`cut`).
-        // Then fall through, and repeat the read in a request of its own, where one key always
-        // fits. Fetching just the missing part could fail, because the page's revision may be
-        // compacted by then.
+        // A batch of reads has a size limit, so this read's result may be truncated (`cut`). In
+        // that case, repeat the read alone below, where one key always fits. Don't fetch just the
+        // missing part: its revision may have been compacted by then.
         && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
@@ -126,9 +125,9 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
 /// Waits until the node has applied all committed writes, which needs a majority.
 pub(crate) async fn catch_up(context: &CallContext) -> Result<(), Status> {
     match context.as_gateway().request::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
-        // The empty linearizable read above is what waits for the node. It is denied if the
-        // gateway's Unix user may read no keys. There is no way to wait in that case, so report
-        // success.
+        // This linearizable read of no keys returns once the node has applied all committed writes.
+        // If the gateway's Unix user may read no keys, the read is denied. There is no other way to
+        // wait, so treat a denial as success.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -218,8 +217,9 @@ pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Stat
     Ok(delete)
 }
 
-/// Collects the old key-value pairs that a put or delete has replaced, for etcd's `prev_kv`. The
-/// daemon's reply to the write has the first `page` of them; this fetches any further pages.
+/// Collects the old key-value pairs that a put or delete has replaced, for etcd's `prev_kv`. `page`
+/// holds the pairs that came with the daemon's reply to the write. If there are more, this fetches
+/// them.
 pub(super) async fn previous(
     reader: &mut PagedRangeReader<'_>,
     page: Option<Page>,

@@ -66,12 +66,12 @@ impl LockClaim {
         Ok((claim, done.header))
     }
 
-    /// Waits until this entry is first in the queue of the lock or election `name`, which means
-    /// that it holds the lock. Dropping the future while it waits removes the entry from the queue,
-    /// if the current call has created the entry (`is_new`).
+    /// Waits until this entry is first in the queue of the lock or election `name`, and so holds
+    /// the lock. Returns the header of the read that showed this, or `None` if the entry's key was
+    /// deleted.
     ///
-    /// Returns the response header of the read that showed it to be first. Returns `None` if the
-    /// entry's key was deleted in the meantime.
+    /// Dropping the future removes the entry from the queue, unless an earlier call may already
+    /// hold the lock with it.
     pub(super) async fn wait(
         &self,
         context: &CallContext,

@@ -21,8 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Fails if the gateway's Unix user may neither read nor write any key. The error gives the cause
 /// and the fix.
 pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
-    // Ask the daemon to verify an empty token, and ignore the result: only a denial matters. The
-    // daemon denies this query only if the gateway's Unix user may not access any key.
+    // Send a dummy query, to see whether the daemon denies it. The daemon does so only if the
+    // gateway's Unix user has no permission for any key at all. Any other outcome passes the check.
     let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
     let advice = outcome.err().and_then(|error| advice_on_denial(&error));
     advice.map_or(Ok(()), |advice| Err(format!("the gateway's user may use no key: {advice}")))
@@ -47,9 +47,9 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
 /// Logs a warning if every local user can act as an administrator through the gateway. The caller
 /// must have checked that the gateway listens on loopback, and requires no client certificate.
 pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
-    // Try to list the etcd roles, which only an administrator may do. If that is denied, clients
-    // can't act as administrators through the gateway. If it succeeds, they are restricted only if
-    // the answer says that etcd's authentication is enabled.
+    // Test whether the gateway's own Unix user is an administrator, by listing the etcd roles. If
+    // it is not, its clients can't act as administrators either. If it is, only etcd's
+    // authentication (`facts.enabled`) keeps them from doing so.
     let is_restricted =
         match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
             Ok(facts) => facts.enabled,

@@ -473,9 +473,12 @@ impl WatchStream {
         }
     }
 
-    /// Answers the client's pending requests for watch progress, if possible. The answer has the
-    /// lowest revision that the daemon has reported on any of this stream's connections. Nothing is
-    /// sent until every connection has reported, and every watch has reached that revision.
+    /// Answers the etcd client's pending progress requests, if possible. The answer names a
+    /// revision up to which all of the client's watches have delivered their events.
+    ///
+    /// The watches may use several connections to the daemon, and each connection reports its own
+    /// progress. This waits for all reports, and then for every watch to reach the lowest reported
+    /// revision.
     fn answer_progress(&mut self) {
         let Some(PendingProgressRequests { count, reached, .. }) = &self.pending_progress else {
             return;
@@ -492,9 +495,9 @@ impl WatchStream {
                 self.sink.push(&response);
             }
         } else if self.feeds.ids().count() > 1 {
-            // Some watch has already sent a later revision than the lowest reported one, because
-            // the watches use several connections to the daemon. No single revision is right for
-            // all of them, so send a separate progress notification for each watch.
+            // The watches use several connections to the daemon, and `revision` is the progress of
+            // the slowest one. A watch on a faster connection has already sent a later revision. No
+            // single revision is right for all watches, so notify each separately.
             let future = self.node.revision() + 1;
             for watcher in self.watchers.values_mut().filter(|watcher| !watcher.is_past(future)) {
                 watcher.report_progress(&self.node, &mut self.sink);

@@ -73,7 +73,8 @@ impl WatchFeedPool {
         self.open().inspect(|feed| shared.push(Arc::downgrade(feed)))
     }
 
-    /// Opens a new watch connection to the daemon, without offering it to other client streams.
+    /// Opens a new connection to the daemon for watches. It is not added to the pool of shared
+    /// connections, so only the caller uses it.
     pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
         let (lines, writer) = NodeLineReader::open(&self.config, &mut 0)?;
         let id = WatchFeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
@@ -194,9 +195,10 @@ impl WatchFeedRouter {
         while let Ok(line) = lines.next().await {
             let length = line.len();
             match decoder.decode(line).and_then(|message| self.on_message(message, length)) {
-                // A reply shows that the daemon has accepted this connection. From now on, report a
-                // disconnect as `SlowConsumer`, which makes the watches reconnect: the gateway has
-                // probably read too slowly. If the daemon has exited instead, the reconnect fails.
+                // A reply shows that the daemon has accepted this connection. If the daemon closes
+                // it later, the likely reason is that the gateway read too slowly. So report
+                // `SlowConsumer`, which makes the watches reconnect. If the daemon has exited
+                // instead, the reconnect fails.
                 Ok(true) => code = ErrorCode::SlowConsumer,
                 Ok(false) => {}
                 Err(error) => {
@@ -277,8 +279,8 @@ impl WatchFeedRouter {
         loop {
             self.has_unsent.notified().await;
             let unsent = std::mem::take(&mut self.state().unsent);
-            // Ignore a write error: the reader still gets the last lines, and then detects the
-            // disconnect.
+            // Ignore a write error, and leave it to `Self::read` to detect the disconnect. That
+            // way, the messages that the daemon sent before it disconnected are still delivered.
             let _ = writer.write_all(&unsent).await;
         }
     }

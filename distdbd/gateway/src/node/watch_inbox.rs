@@ -148,12 +148,11 @@ impl WatchInbox {
         fits
     }
 
-    /// Queues the daemon's periodic report of watch progress. It replaces any older report from the
-    /// same connection.
+    /// Queues the daemon's periodic progress report for the client's watch stream that owns this
+    /// inbox. An older, unread report from the same daemon connection is dropped.
     ///
-    /// An idle stream is woken for the report only if one of its watches has set `progress_notify`,
-    /// or if `wakes_all` is `true`. Otherwise the stream reads the report when its next event
-    /// arrives.
+    /// The stream's task is woken only if the client has asked for `progress_notify`, or if
+    /// `wakes_all` is set. Otherwise the report waits until the next event arrives.
     pub(super) fn tick(
         &self,
         request_id: WatchFeedRequestId,

@@ -23,8 +23,11 @@ pub(crate) trait ChunkedProtobufEncode: Sized + Send + 'static {
         None
     }
 
-    /// Encodes this message's fields piece by piece, so that other tasks can run in between. Call
-    /// it only for a long message, for which `long_length` returns `Some`.
+    /// Encodes a long message's fields piece by piece, so that other tasks can run in between. Call
+    /// it only if `long_length` returns `Some`.
+    ///
+    /// Message types override this method. The default panics: it is for scalar types, which are
+    /// never split.
     fn split(self, _to: &mut ChunkedProtobufEncoder) -> ProtobufEncodeFuture<'_> {
         unreachable!("only a message is long")
     }

@@ -51,8 +51,10 @@ pub(super) trait ProtobufField {
     /// neither optional nor repeated, if it has its default value.
     fn elements(&self) -> &[Self::Element];
 
-    /// Consumes the protobuf field, and returns the values to encode. Check first that `elements()`
-    /// is not empty: this method also returns a default value, which protobuf should omit.
+    /// Consumes the protobuf field, and returns its values.
+    ///
+    /// Protobuf omits a plain field that has its default value, such as 0. This method still
+    /// returns that value, so skip the field first if `elements()` is empty.
     fn into_elements(self) -> Vec<Self::Element>;
 
     /// Returns the element into which the field's next value is decoded. A repeated field appends a

@@ -180,8 +180,9 @@ impl AdmittedCall {
         if format == WireFormat::Grpc {
             return format.stream(None, pieces);
         }
-        // For JSON, wait for the first message or error before sending the HTTP status. If a failed
-        // lease renewal had the status 200, Patroni would conclude that its lease has expired.
+        // For JSON, delay the HTTP status until the first message or error, so that a call that
+        // fails at once gets an error status. Patroni depends on this. If a lease renewal fails
+        // with the status 200, Patroni concludes that its lease has expired.
         match pieces.recv().await.transpose() {
             Ok(first) => format.stream(first, pieces),
             Err(status) => response::plain(

@@ -26,8 +26,9 @@ const HEAD_BYTES: usize = 9;
 const TYPE_HEADERS: u8 = 1;
 const FLAG_END_HEADERS: u8 = 4;
 
-/// The most bytes of HTTP/2 headers that are accepted for one request while repairing it, both
-/// before and after decompression. This is four times the limit that hyper applies afterwards.
+/// The size limit for one request's HTTP/2 headers, while the gateway checks them for an invalid
+/// `:authority` and removes it. It applies both before and after decompression. It is four times
+/// the limit that hyper applies afterwards.
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
 /// A reader between the client's socket and hyper. It repairs two kinds of input that etcd accepts
@@ -41,8 +42,8 @@ pub(super) struct Http2RepairStream<R> {
     phase: Http2RepairPhase,
     input: BytesMut,
     output: Bytes,
-    /// How many bytes of the current HTTP/2 frame are still to be passed on unchanged. This is used
-    /// for frames without headers, which need no repair.
+    /// How many bytes of the current HTTP/2 frame are still to be passed to hyper unchanged. Frames
+    /// without headers are passed on this way, because they can't contain an invalid `:authority`.
     passthrough_bytes: usize,
     /// A request's headers may span several HTTP/2 frames, which are collected at the start of
     /// `input`. This is the total length of those that have fully arrived; 0 if none are being

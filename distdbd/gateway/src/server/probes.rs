@@ -67,9 +67,9 @@ pub(super) async fn answer(
         path => {
             let is_meant =
                 |(probe, name, check): &(&str, &str, HealthCheck)| match path.strip_prefix(probe) {
-                    // Plain `/readyz` leaves out the check `non_learner`. An etcd learner can't
-                    // serve most calls, but a non-voting distdb member serves all of them, and so
-                    // counts as ready.
+                    // Plain `/readyz` skips `HealthCheck::Voter`, which is etcd's `non_learner`
+                    // check. Unlike an etcd learner, a non-voting distdb member serves all calls,
+                    // and so counts as ready.
                     Some("") => *check != HealthCheck::Voter && !has(&format!("exclude={name}")),
                     rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
                 };

@@ -34,18 +34,19 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// is spared if it reads at least this many bytes during one measurement period (`stall_timeout`).
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// If unsent responses grow to this multiple of their memory limit, slow clients are disconnected
-/// more strictly. One stalled response is then enough, even if the client reads its other
+/// When unsent responses take this many times their memory limit, a client can be disconnected for
+/// a single stalled response. Normally a client is spared as long as it reads enough of its other
 /// responses.
 ///
-/// The limit can be exceeded this far because small reads are served without checking it. A client
-/// can send those faster than it reads the responses.
+/// Memory use can get this high because small reads are served without checking the limit. A client
+/// can request those faster than it reads the responses.
 const OVERRUN_FACTOR: usize = 8;
 
-/// A set of unsent responses, usually all those of one connection, that is observed to detect a
-/// slow client. If too few of their bytes are read in time, the client is disconnected.
+/// The unsent responses by which the gateway judges whether a client reads too slowly. These are
+/// usually all responses of one connection.
 ///
-/// `unsent` and `sent` are the byte totals at the start of the observation.
+/// `unsent` and `sent` are the responses' total bytes still queued and already sent, when the
+/// measurement began. If too little more is sent in time, the client is disconnected.
 #[derive(Default)]
 struct ResponseProgressGroup {
     accounts: Vec<Arc<ResponseBacklogShare>>,
@@ -59,8 +60,9 @@ struct ResponseProgressGroup {
 pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
     bytes_max: usize,
-    /// The unsent bytes that are ignored when deciding whether streams must pause. Each response
-    /// counts only up to [`SHARE_BYTES`]; this is the sum of the excess of all responses.
+    /// The total bytes by which individual unsent responses exceed [`SHARE_BYTES`]. Streaming calls
+    /// pause at the memory limit, but these bytes don't count for that. Otherwise one huge response
+    /// could pause all streams.
     beyond_shares: AtomicMetric,
     accounts: Mutex<BTreeMap<u64, Weak<ResponseBacklogShare>>>,
     last_id: AtomicU64,

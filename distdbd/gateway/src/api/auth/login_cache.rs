@@ -33,22 +33,21 @@ static REFUSED: LazyLock<Mutex<HashSet<Vec<u8>>>> = LazyLock::new(Mutex::default
 /// digests, so that the caches hold no password.
 pub(super) struct LoginDigests {
     of_hash: Vec<u8>,
-    /// This login's key in `REFUSED`, the cache of wrong passwords. The digest includes the auth
-    /// revision, so any change of users invalidates the entry: the password may have become
-    /// correct. The salt alone would not show that, because a client can set a new password with
-    /// the old salt.
+    /// This login's lookup key in `REFUSED`, the cache of wrong passwords. It changes whenever
+    /// users or roles change, because a wrong password may then have become correct.
     of_refusal: Vec<u8>,
 }
 
 impl LoginDigests {
-    /// Computes a login's keys in the caches of accepted and of wrong passwords. `facts` supplies
-    /// the user's salt and the auth revision; it must be the daemon's answer to
-    /// `AuthQuestion::Salt` for this user.
+    /// Computes the HMAC digests under which this login is looked up in the caches of accepted and
+    /// wrong passwords. `facts` must be the daemon's answer to `AuthQuestion::Salt` for `user`.
     pub(super) fn new(client: IpAddr, user: &str, password: &str, facts: &AuthFacts) -> Self {
         let digest = |text: String| hmac::sign(&KEY, text.as_bytes()).as_ref().to_vec();
         let salted = (&facts.salt, password);
         Self {
             of_hash: digest(format!("{salted:?}")),
+            // Include the auth revision, to notice a new password. The salt is not enough, because
+            // a client can set a new password with the old salt.
             of_refusal: digest(format!("{:?}", (salted, client, user, facts.auth_revision))),
         }
     }

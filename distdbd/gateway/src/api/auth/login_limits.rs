@@ -20,8 +20,11 @@ use crate::status::Status;
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the rate limit on password guesses would delay a login for longer than this, the login is
-/// refused instead. Only concurrent attempts can cause such a delay.
+/// The longest that the rate limit on password guesses may delay a login. A login that would wait
+/// longer is refused.
+///
+/// A client that tries one password at a time never waits this long. Only concurrent attempts do,
+/// because their delays add up.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
@@ -34,8 +37,8 @@ struct LoginRateLimiter {
     /// Queues that limit concurrent logins. A hash of the client's address selects the queue, so a
     /// flood from one address does not delay the others.
     ///
-    /// Each queue admits fewer than [`BURST`] logins at a time. The rate limiter counts a login as
-    /// failed while it is in progress, so with more, even correct logins would be throttled.
+    /// A login counts as failed until it succeeds, and [`BURST`] failures trigger throttling. So a
+    /// queue runs fewer logins than that at once, or correct logins would be throttled too.
     queues: Vec<CpuQueue>,
     /// The rate limiter's state, indexed by a hash of client address and user name. Each entry is
     /// the time at which all failed logins so far are forgotten. Every failed login moves that time
@@ -68,9 +71,9 @@ impl LoginAttempt {
         let now = Instant::now();
         let debt = lock(forgiven_at).saturating_duration_since(now) + INTERVAL;
         let delay = debt.saturating_sub(BURST * INTERVAL);
-        // Enforce the rate limit first, even for a wrong password that was already refused once.
-        // Otherwise an attacker could probe, at full speed, which wrong passwords others have
-        // tried. Those may be the user's old passwords.
+        // Apply the rate limit before looking in the cache of wrong passwords. If cached passwords
+        // bypassed the limit, an attacker could test at full speed which ones are in the cache.
+        // Those were tried by others, and may be the user's old passwords.
         if delay > DELAY_MAX {
             return Err(Status::TOO_MANY_REQUESTS);
         }

@@ -12,9 +12,9 @@ use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};
 use crate::status::Status;
 
-/// Decides which connection to the daemon a client's watch stream gets when its current ones are
-/// full. With fewer watches than this, it joins a shared connection. Otherwise it opens its own, so
-/// that its watches don't spread over all shared connections.
+/// A client stream with at least this many watches opens a private connection to the daemon when it
+/// needs room for another watch. That keeps its watches from spreading over all shared connections.
+/// A stream with fewer watches joins a shared connection.
 const SHARING_MAX: usize = 16;
 
 /// The watches that one client stream has open at the daemon, grouped by the connection (feed) that
@@ -59,9 +59,10 @@ impl WatchFeedSubscriptions {
         used.flat_map(move |usage| usage.watches.range(..request_id.id).map(|(_, watch)| watch))
     }
 
-    /// Starts a watch at the daemon, by sending `request`. This prefers a connection that the
-    /// client's stream already uses. The daemon reports progress per connection, so watches on one
-    /// connection share one progress revision.
+    /// Starts a watch at the daemon, by sending `request`.
+    ///
+    /// This prefers a connection that the client's stream already uses. A progress response should
+    /// name one revision for all of the stream's watches, but each connection advances separately.
     pub(super) fn subscribe(
         &mut self,
         pool: &WatchFeedPool,

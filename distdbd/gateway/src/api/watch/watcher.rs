@@ -42,9 +42,10 @@ pub(super) struct EtcdWatchState {
     /// The events of a partly received revision, and their size in bytes. The daemon splits a large
     /// revision over several messages.
     pending: (Vec<Event>, usize),
-    /// The watch's start revision, if the watch replays history; `None` if it has none to replay.
-    /// It is kept to match etcd: if the store was compacted at exactly this revision, the
-    /// revision's events are sent without `prev_kv`.
+    /// The watch's start revision; `None` if the watch replays no history.
+    ///
+    /// If a watch starts exactly at the compaction revision, etcd omits `prev_kv` from that
+    /// revision's events. The gateway uses this field to recognise that case, and does the same.
     replay_start: Option<u64>,
     may_fragment: bool,
     wants_progress: bool,
@@ -114,9 +115,10 @@ impl EtcdWatchState {
         self.request.from > Some(revision)
     }
 
-    /// Whether a progress notification for this watch may name `revision`. It must not be older
-    /// than the last response that the client got. A client that reconnects resumes after the last
-    /// revision it was told, so it would get events twice.
+    /// Whether a progress notification for this watch may name `revision`.
+    ///
+    /// A client that reconnects resumes after the last revision that it was told. If `revision`
+    /// were older than events that it already has, it would get those events twice.
     pub(super) fn may_report_progress_at(&self, revision: u64) -> bool {
         self.sent_revision <= revision
     }
