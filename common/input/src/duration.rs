@@ -4,8 +4,11 @@ use std::time::Duration;
 
 const EXPECTED: &str = "expected a duration such as 5, 5s, 250ms, 2m or 1h";
 
-/// Parses a duration. A bare number means seconds, as it does for timeout(1) and flock(1). Units
-/// ignore case, except that `M` means months: see [`months_doubt`].
+/// Parses a duration such as `250ms` or `1m30s`. A bare number means seconds, as it does for
+/// timeout(1) and flock(1).
+///
+/// Units ignore case, with one exception: `1M` is accepted as one month, not one minute.
+/// [`months_doubt`] returns a warning for that.
 ///
 /// # Errors
 ///

@@ -25,8 +25,8 @@ pub fn read<A: Parser>(
     let command = A::command();
     let variables = Variables::read(&command, words, &[]);
     let mut command = ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
-    // `apply` detaches unused environment variables from their flags. Skip it for --help, so that
-    // the help still shows the variable of every flag.
+    // `apply` makes clap forget each flag's environment variable, unless that variable supplies the
+    // value. Skip it for --help, which should list the variables of all flags.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
         command = variables.apply(command);
     }

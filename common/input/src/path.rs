@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-/// The prefixes with which restic and rclone name remote stores, as in `s3:bucket`. A path with one
-/// of them is refused even without `//`.
+/// The schemes by which restic and rclone name remote storage, as in `s3:bucket`. A backup path
+/// must be local, so these are refused, just like URLs of the form `scheme://host`.
 const REMOTE_STORES: [&str; 9] =
     ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
 

@@ -2,8 +2,8 @@
 
 const EXPECTED: &str = "expected a size such as 4096, 64K, 256M or 1.5G";
 
-/// The most digits after the decimal point. More would not change the number of bytes, and could
-/// overflow.
+/// The most decimal places that are used when parsing a size such as `1.5G`. Further digits would
+/// not change the size in bytes, and could cause an overflow.
 const FRACTION_DIGITS_MAX: usize = 18;
 
 /// Parses a size, and returns it in bytes. Units ignore case, and all are powers of 1,024: `2G`,

@@ -31,8 +31,8 @@ enum EnvVariableKind {
     /// The environment variable holds a file path. Its value is used verbatim, because what looks
     /// like quotes or a `#` comment may be part of the path.
     Path,
-    /// The environment variable holds a name or an address. If an error message contains this
-    /// value, a note tells the user which variable it came from.
+    /// The environment variable sets a flag that is not a path and has no default, such as
+    /// `--node`. If an error message quotes the variable's value, a note names the variable.
     Name,
     /// The environment variable sets a boolean flag, or a flag that has a default value.
     Setting,

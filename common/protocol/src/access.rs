@@ -137,7 +137,7 @@ pub struct AccessRule {
 pub struct Rules(BTreeMap<String, BTreeMap<String, BTreeSet<Right>>>);
 
 impl Rules {
-    /// Returns whether there are no rules.
+    /// Returns whether there are no rules, in which case every local user may do everything.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -185,8 +185,8 @@ impl Invitations {
 
     /// Adds `invitation` to the table, and returns whether the table changed.
     ///
-    /// If the invitation is already in the table, only a withdrawal is copied. If the table is
-    /// full, the oldest invitation is dropped, which may be the given one.
+    /// If the table already has the invitation, only a set `is_withdrawn` flag is copied to it. If
+    /// the table is full, the oldest invitation is dropped, which may be the given one.
     pub fn merge(&mut self, invitation: Invitation) -> bool {
         let id = invitation.verifier.id();
         if let Some(known) = self.get(id) {

@@ -2,10 +2,11 @@
 
 const PREFIX: &str = "DISTDB_";
 
-/// The `DISTDB_*` environment variables (without that prefix) that are never reported as typos,
-/// even if this program doesn't read them. They are meant for distdb's other programs, for commands
-/// that `distdbctl` runs, or for the project's scripts. Only names that resemble another variable's
-/// name need to be listed.
+/// `DISTDB_*` environment variables (without that prefix) that must not be reported as typos.
+///
+/// A program warns about an unknown variable whose name resembles one that it reads. The names here
+/// could trigger that warning, but are valid. They are for distdb's other programs, for commands
+/// that `distdbctl` runs, or for the project's scripts.
 const SHARED_VARIABLES: [&str; 20] = [
     "BIN",
     "COUNT",

@@ -14,8 +14,8 @@ use std::time::Duration;
 /// scheduling delays of a busy machine, but is much shorter than Raft's election timeout.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// How long the process waits for the remaining lines before it exits. This time counts towards the
-/// 5 s within which a daemon must stop.
+/// How long an exiting process waits for its queued log lines to be written. This time counts
+/// towards the 5 s within which a daemon must stop.
 const FINISH_WAIT_MAX: Duration = Duration::from_millis(400);
 
 /// The capacity of the log queue, enough for thousands of typical lines. While the queue is full,
@@ -84,9 +84,8 @@ impl StderrLogQueue {
         loop {
             let (line, dropped) = self.take();
             if dropped > 0 {
-                // `report` may log a line, and logging normally waits for this very thread to write
-                // it. It won't wait here: dropping lines has set `is_behind`, which turns that wait
-                // off.
+                // It is safe for `report` to log from this writer thread. Dropping lines has set
+                // `is_behind`, so logging only queues the line, without waiting for the write.
                 report(dropped);
             }
             write(&line);

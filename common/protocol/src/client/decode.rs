@@ -55,9 +55,9 @@ pub fn unreadable(error: &serde_json::Error) -> Error {
 /// Returns the Raft revision that a client has seen once it has this reply, or 0 if there is none.
 /// For a write, pass the revision from the reply's result as `of_write`.
 ///
-/// A reply in causal or broadcast mode is recognized by its missing Raft term. Its `revision` is
-/// only a local counter, so `modes_revision` is used instead: the Raft revision at which the node
-/// last saw a prefix's replication mode change.
+/// A reply without a Raft term comes from causal or broadcast mode, where `revision` is only a
+/// local counter. This then returns `modes_revision`, the Raft revision of the last change of
+/// replication modes. Another node must reach that revision to know which mode the key is in.
 pub(super) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     if header.term.is_none() {
         return header.modes_revision.unwrap_or(0);

@@ -94,10 +94,10 @@ impl Machine for Claim {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.send_at.take_if(|at| now >= *at).is_some() {
-            // Tell the node the timeout only for a try-lock (`no_wait`), because the node withdraws
-            // a request that times out. For a waiting request, that is unsafe: the node may freeze,
-            // the client may get the lock through another node, and the first node may then wake up
-            // and withdraw the request.
+            // Send the timeout to the node only for a try-lock (`no_wait`). When a timeout passes,
+            // the node withdraws the lease's claim on the lock. Suppose the node freezes, and a
+            // waiting client gets the lock through another node. On waking, the first node would
+            // withdraw that same claim, and so release the lock.
             let timeout = self.give_up_at.filter(|_| self.is_no_wait());
             let timeout = timeout.map(|at| at.since(now).max(Duration::from_millis(1)));
             let call = Call { timeout, ..Call::new(self.request.clone()) };

@@ -126,9 +126,11 @@ pub struct Order {
 }
 
 impl Order {
-    /// Creates the tracker for a connection with no requests in flight. Set `has_session` if the
-    /// client keeps a session (read-your-writes). Overwriting a key then has to wait until earlier
-    /// writes to that key are answered.
+    /// Creates the tracker for a connection with no requests in flight.
+    ///
+    /// Set `has_session` if the client keeps a session. Two writes to one key are then never in
+    /// flight together. In causal mode, the second would otherwise conflict with the first instead
+    /// of replacing it.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }

@@ -8,8 +8,8 @@ use crate::client::error::{Error, ErrorKind};
 use crate::ops::failure::ErrorCode;
 use crate::time::Time;
 
-/// The pause before a watch, a lease keep-alive or a lock request is retried. It is a fraction of
-/// the time that a Raft election takes.
+/// The pause before retrying a long-lived request: a watch, a lease keep-alive or a lock request.
+/// It is much shorter than a Raft election, so it adds little to a failover.
 const PAUSE_LASTING: Duration = Duration::from_millis(100);
 
 /// The settings that decide how long a client waits and which errors it retries.
@@ -65,9 +65,9 @@ impl Policy {
         let fails_over = lasts || patience == Patience::Failover;
         match error.kind() {
             ErrorKind::Node(Overloaded) => true,
-            // The node's data is older than what the client has already seen. Retry if the node
-            // suggests a delay. Otherwise it has probably waited in vain to catch up, and only
-            // callers that retry every transient error (`lasts`) try again.
+            // The node lags behind what the client has already seen. An error with `retry_after`
+            // invites a retry. Without it, the node has probably already waited to catch up, so
+            // only `Patience::Lasting` retries.
             ErrorKind::Node(Behind) => lasts || error.retry_after().is_some(),
             ErrorKind::Node(NoLeader | NotReady) => patience != Patience::Little,
             ErrorKind::Node(Busy) => patience == Patience::Leader,

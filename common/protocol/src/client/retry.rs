@@ -60,13 +60,12 @@ impl RequestIds {
 /// nothing has been sent yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Awaits {
-    /// Don't wait for a daemon to start listening: report at once that it is missing.
+    /// Wait for no daemon: if none is listening, fail at once.
     Nobody,
-    /// Wait for the daemon to start listening, unless the node name looks mistyped. It looks
-    /// mistyped if this machine has nodes, but none with that name.
+    /// Wait only for the daemon of a node that is known on this machine. Any other node name is
+    /// probably a typo, and fails at once. If the machine has no nodes yet, always wait.
     Known,
-    /// Wait for the daemon to start listening, even if this machine has no node with the requested
-    /// name yet.
+    /// Wait for the daemon of any node, even if the node's name is not yet known on this machine.
     Anyone,
 }
 
@@ -88,8 +87,8 @@ impl Awaits {
 pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),
-    /// The client has sent a `status` request, and learned that the write is safe to retry. Send
-    /// the write, from [`Attempts::next_call`], to the same node at once.
+    /// Retry the write at once, at the same node; [`Attempts::next_call`] returns it. The client
+    /// has just checked the keys' replication modes, and a retry can't apply the write twice.
     Continue,
     /// Wait this long, and then retry the request, at the next node if the client has several.
     Retry(Duration),
@@ -135,9 +134,9 @@ impl Attempts {
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
         let depends_on_mode = if policy.is_lasting { is_for_all_modes } else { may_be_causal };
-        // A node recognizes a retried write by its request id (`tag`), but only for the time
-        // `REMEMBERED`. A later retry could apply the write twice, so the deadline is capped below.
-        // Requests for a lock or its lease need no cap, because repeating them does no harm.
+        // Whether the request must finish within `REMEMBERED`, the time for which nodes remember a
+        // request id (`tag`). A later retry could apply the write twice. Requests for a lock or its
+        // lease have no such limit, because repeating them does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
             policy,
@@ -168,8 +167,10 @@ impl Attempts {
         &self.call
     }
 
-    /// Returns whether this request waits for the daemon to start if none is listening. Requests
-    /// such as `status` don't wait, because their caller wants to learn that the daemon is down.
+    /// Returns which daemons this request waits for, if none is listening yet.
+    ///
+    /// Requests such as `status` never wait, because their caller wants to learn that the daemon is
+    /// down. A `wait` request waits even for a node that this machine doesn't know yet.
     pub fn awaits(&self) -> Awaits {
         match self.patience {
             _ if matches!(self.call.request, Request::Wait(_)) => Awaits::Anyone,
@@ -224,9 +225,9 @@ impl Attempts {
     ///
     /// Returns `Ok` if the retry is safe, and the write's original error if it is not.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
-        // In causal mode, a retry that reaches a different node would apply the write again. That
-        // can happen if the client knows other nodes, or talks to an agent, which may switch to
-        // another member. A client with `is_lasting` is exempt, because its duplicates do no harm.
+        // In causal mode, only the node that received a write recognizes its retry. The retry may
+        // reach another node if the client knows several, or talks to an agent. That doesn't matter
+        // with `is_lasting`, which callers set only for requests that are safe to repeat.
         let may_change_node =
             (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
         if !may_change_node && !is_for_all_modes(&self.call.request) {
@@ -255,9 +256,9 @@ impl Attempts {
 
     /// Handles a call that has failed or could not be sent, and decides whether to retry.
     pub fn on_error<R>(&mut self, now: Time, error: Error, ids: &mut RequestIds) -> Step<R> {
-        // A write that got no answer may still have been applied. The error normally says so
-        // itself, but not for a client that retries everything (`is_lasting`). So also recognize
-        // this case by the kind of error.
+        // Remember if the write may have been applied. A client with `is_lasting` sends only
+        // requests that are safe to repeat, so its errors don't carry that warning. For such a
+        // client, infer it from a disconnection or a timeout.
         let is_unanswered =
             matches!(error.kind(), ErrorKind::Disconnected | ErrorKind::Node(ErrorCode::Timeout));
         let is_tagged = self.call.tag.is_some();
@@ -280,8 +281,8 @@ impl Attempts {
 
     fn should_retry(&self, error: &Error) -> bool {
         let is_unknown = self.unconfirmed_error.is_some() && self.is_deduplicated == Some(false);
-        // Don't retry if no daemon is listening (`is_worth_it` is true for exactly those errors).
-        // The attempt to connect has already waited for the daemon to start.
+        // Check whether the error means that no daemon is listening. If so, don't retry: the
+        // attempt to connect has already waited for the daemon to start.
         let is_absent = Awaits::Anyone.is_worth_it(error);
         // Retry a `wait` request whose network connection broke, because the remote node may still
         // be running and the network may recover.

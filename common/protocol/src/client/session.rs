@@ -69,7 +69,7 @@ impl Seen {
         Ok(Self { context, revision, ..Self::default() })
     }
 
-    /// Returns this session with its cluster id replaced by the cluster id of `other`.
+    /// Returns this session, reassigned to the cluster of `other`.
     pub fn with_cluster_of(self, other: &Self) -> Self {
         Self { cluster: other.cluster, ..self }
     }
@@ -93,9 +93,8 @@ impl Seen {
     /// answer with older data than the client has already seen. A revision or context that the
     /// caller has set in `request` is not overwritten.
     pub fn tell(&self, request: &mut Request) {
-        // Requests that need Raft, such as reads of history, are linearizable by default. Don't
-        // downgrade them to the weaker session consistency. The session still records their
-        // answers.
+        // Some requests always go through Raft, such as reads of history. They are linearizable by
+        // default, so don't downgrade them to the weaker session consistency.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {

@@ -58,8 +58,10 @@ pub fn general(request: &Request) -> Option<Transaction> {
     }
 }
 
-/// Parses `line`, the answer to the transaction `request`. The result has the same type whether the
-/// request was sent as `transact` or as the simpler `txn`.
+/// Parses `line`, the answer to the transaction `request`.
+///
+/// A transaction is sent either as `transact` or as the older, simpler operation `txn`. An answer
+/// to `txn` is converted to the format of `transact`, so callers handle only one format.
 ///
 /// # Errors
 ///

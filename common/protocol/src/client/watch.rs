@@ -91,8 +91,9 @@ enum WatchPhase {
     /// and the time since which the client has been waiting for the next confirmation.
     Requested(usize, Time),
     Running,
-    /// The client is reading past changes, and waits for replies to its `watch` or `cancel`
-    /// requests. Holds the number of missing replies, and the start time of their timeout.
+    /// Watches that replay history have sent `watch` or `cancel` requests, which the node has not
+    /// all answered. Holds the number of missing replies, and when the client last sent or received
+    /// a line. The timeout counts from that time.
     AwaitingReplies(usize, Time),
 }
 
@@ -186,19 +187,19 @@ impl Watches {
                 .any(|output| matches!(output, Output::Event(Event::Changes(..))))
     }
 
-    /// Returns the revision from which the history that was read has no gaps. Watches made by
-    /// `replay` skip compacted revisions, so earlier changes may be missing. Returns 0 if nothing
-    /// was skipped.
+    /// Returns the revision at which the watches continued after skipping compacted history, or 0
+    /// if they skipped nothing. Changes before that revision may be missing. Only watches created
+    /// with `replay` skip history.
     pub fn skipped_to(&self) -> u64 {
         self.skipped_to
     }
 
-    /// Asks the node which revision each watch has reached, so that [`Self::resume`] advances. Use
-    /// it if the node sends no progress notifications, for example because it has no leader. Does
-    /// nothing unless the watches were made by `replay` and are running.
+    /// Asks the node which revision each watch has reached, and updates [`Self::resume`] from the
+    /// answers. Use it when the node sends no progress notifications, for example because it has no
+    /// leader.
     ///
-    /// It cancels each watch, because the node's last message for a watch gives the revision
-    /// reached. The watch then restarts from that revision.
+    /// The node reports that revision when a watch ends. So this cancels each watch, which then
+    /// restarts where it stopped. It only affects running watches that were created with `replay`.
     pub fn ask_for_positions(&mut self, now: Time) {
         if !self.is_replay || !self.is_running() {
             return;
@@ -499,12 +500,14 @@ fn start_revision_mut(request: &mut Request) -> Option<&mut Option<u64>> {
     }
 }
 
-/// Builds a read that finds out why a node has not reached `revision`, which a watch has already
-/// seen.
+/// Builds a read that tests whether the cluster has reached `revision`. A watch sends it when its
+/// node is behind a revision that the watch has already seen.
 ///
-/// If the read fails with `bad_request`, the cluster never had that revision, as after a restore
-/// from an older backup. The watch can't continue. Any other failure means that the node is lagging
-/// or partitioned, and the watch should keep waiting.
+/// - Success means that the node has caught up.
+/// - `bad_request` means that the cluster never had that revision, as after a restore from an older
+///   backup. The watch can't continue.
+/// - Any other failure means that the node is lagging or partitioned. The watch should keep
+///   waiting.
 pub fn has_reached(selection: &Selection, revision: u64) -> Request {
     let prefix = match selection {
         Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),

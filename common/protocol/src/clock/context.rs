@@ -11,14 +11,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::clock::{COUNTER_MAX, Dot, VectorClock};
 use crate::identity::NodeId;
 
-/// The maximum number of individual writes (dots) that a client's causal context lists besides its
-/// vector clock.
+/// The most individual writes (dots) that a client's causal context lists besides its vector clock.
 ///
-/// A write that is evicted from the list counts as unseen, so the client's next put or delete
-/// leaves its value in place. A node must still have that write before it serves the client.
+/// Beyond this limit, a write moves to `awaited`. Nodes must still have that write before they
+/// serve the client. But the client's puts and deletes no longer overwrite it.
 ///
-/// Adding the evicted write to the vector clock would be unsafe. It would mark all earlier writes
-/// of its node as seen, so the client could overwrite values that it never saw.
+/// Moving the write into the vector clock instead would be unsafe. All earlier writes of the same
+/// node would count as seen, so the client could overwrite values that it never saw.
 const DOTS_MAX: usize = 64;
 
 /// A causal context: the writes that a client has read or made in causal mode.
@@ -34,8 +33,8 @@ const DOTS_MAX: usize = 64;
 pub struct Context {
     clock: VectorClock,
     dots: BTreeSet<Dot>,
-    /// Writes that a node must have before it serves this client, but that are not marked as seen
-    /// by the client. A put or delete overwrites only seen values, so it leaves these in place.
+    /// Writes that a node must have received before it serves this client. Unlike the writes in
+    /// `clock` and `dots`, they are not overwritten by the client's puts and deletes.
     awaited: VectorClock,
 }
 
@@ -75,9 +74,8 @@ impl Context {
         self.normalize();
     }
 
-    /// Makes nodes wait until they have the writes in `clock` before they serve this client. The
-    /// writes are not marked as seen. A put or delete overwrites only seen values, so it leaves
-    /// these in place.
+    /// Requires a node to have received the writes in `clock` before it serves this client. This
+    /// does not allow the client's puts and deletes to overwrite those writes.
     #[doc(hidden)]
     pub fn wait_for(&mut self, clock: &VectorClock) {
         self.awaited.merge(clock);
@@ -131,9 +129,11 @@ impl Context {
     }
 }
 
-/// Formats the context as the comma-separated text that clients carry: `NODE:COUNTER` for all
-/// writes of a node up to that counter, `NODE=COUNTER` for a single write, and `NODE>COUNTER` for a
-/// write that nodes only wait for. An empty context gives an empty string.
+/// Formats the context as the text that clients carry. It is a comma-separated list, possibly
+/// empty, of these items:
+/// - `NODE:COUNTER`: the client has seen all writes of that node up to the counter.
+/// - `NODE=COUNTER`: the client has seen that one write.
+/// - `NODE>COUNTER`: the write does not count as seen, but a node must have it to serve the client.
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.clock.fmt(f)?;

@@ -78,9 +78,9 @@ impl Invitation {
     /// Creates the invitation that represents a cluster secret, with which any number of nodes can
     /// join.
     ///
-    /// When the table of invitations is full, the one with the lowest `number` is dropped. A secret
-    /// gets the highest `number`, so later invitations can't push out the record that it was
-    /// withdrawn.
+    /// It gets the highest `number`, because a full table of invitations drops the lowest. Suppose
+    /// an operator withdraws the secret. The table must keep that entry, or the cluster could
+    /// accept the secret again.
     #[doc(hidden)]
     pub fn of_secret(verifier: Verifier) -> Self {
         Self {
@@ -119,9 +119,10 @@ impl Invitations {
         self.get(secret).is_none() && self.secrets().is_empty()
     }
 
-    /// Forgets which node last joined with each cluster secret (a reusable invitation). Call this
-    /// after applying a membership change, which needs that record to recognize a node that
-    /// replaces a voter of the same name.
+    /// Forgets which node last joined with each cluster secret (a reusable invitation).
+    ///
+    /// That record is needed only while a membership change is applied, to recognize a node that
+    /// replaces a voter of the same name. Call this afterwards.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
         let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();

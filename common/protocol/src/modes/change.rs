@@ -17,9 +17,11 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeTable, Rule};
 
-/// The timeout for changing a prefix's replication mode: all members must confirm within this many
-/// ticks that they store no affected key. Writes to those keys are refused meanwhile. The Raft
-/// leader ticks every 250 ms, or at each heartbeat.
+/// The timeout for changing a prefix's replication mode, in ticks of the Raft leader. Ticks are 250
+/// ms apart, or one heartbeat interval if that is longer.
+///
+/// Within this time, every member must confirm that it stores no affected key. Writes to those keys
+/// are refused meanwhile.
 const CONSENT_TICKS: u8 = 8;
 
 /// A change of a key prefix's replication mode that needs the consent of all members: each must
@@ -67,11 +69,12 @@ impl ModeTable {
         self.change().filter(|change| change.stage == Stage::Open)
     }
 
-    /// Returns whether every member must confirm that it has no affected keys before `prefix` can
-    /// switch to the replication setting `rule`.
+    /// Returns whether switching `prefix` to the replication setting `rule` needs the consent of
+    /// every member.
     ///
-    /// That is needed when existing keys could not be kept, and are in causal or broadcast mode. In
-    /// those modes, a member may hold keys that no other node knows.
+    /// Most switches can't convert existing keys, so they require that there are none. In causal or
+    /// broadcast mode, a member may hold keys that no other node knows. So each member must confirm
+    /// that it has none.
     pub fn needs_consent(&self, prefix: &str, rule: Rule) -> bool {
         let before = self.rule_of(prefix);
         before.mode() != Mode::Raft && !before.may_become(rule)

@@ -119,8 +119,9 @@ pub struct ListedAgent {
     /// The member that the agent is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<NodeName>,
-    /// When the agent disconnected, in Unix milliseconds. If that was before the answering node
-    /// started, the exact time is unknown, and `seen_ms` is given instead.
+    /// When the agent disconnected, in Unix milliseconds. The answering node doesn't know that time
+    /// if it started later. This field then repeats `seen_ms`, the last time that the agent was
+    /// recorded as connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since_ms: Option<u64>,
 }

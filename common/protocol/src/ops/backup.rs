@@ -36,8 +36,8 @@ request_struct! {
     /// Fetches the next chunk of the backup that was begun on this connection.
     #[derive(Default)]
     BackupMore() {
-        /// Begins a full backup at the same revision as the incremental backup just fetched. Set it
-        /// only after that backup's last chunk.
+        /// If true, fetches the first chunk of a new, full backup instead. This is allowed only
+        /// after the last chunk of an incremental backup. Both backups then have the same revision.
         full: bool = false,
     }
 }

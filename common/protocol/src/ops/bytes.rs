@@ -34,7 +34,7 @@ pub struct TextBytes(Bytes);
 pub struct Base64Bytes(Bytes);
 
 impl TextBytes {
-    /// Returns the length of the text in bytes.
+    /// Returns the size of the text in UTF-8, before any JSON escaping.
     pub fn byte_count(&self) -> usize {
         self.0.len()
     }
@@ -123,10 +123,10 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
     split(value)
 }
 
-/// Returns whether a value is sent as a JSON string rather than as base64. It is if both hold:
-/// - It is valid UTF-8.
-/// - After JSON escaping, it is no longer than its base64 form. Values below 1 MiB get the same
-///   allowance as a value of 1 MiB.
+/// Returns whether a value is sent as a JSON string rather than as base64.
+///
+/// The value must be valid UTF-8, and JSON escaping must not make it too long. The limit is about
+/// 1.33 MiB (`VALUE_JSON_BYTES_MAX`), or the value's length in base64 if that is more.
 ///
 /// This rule must never change, because the encoded length decides whether a transaction is refused
 /// as too large.
@@ -237,8 +237,8 @@ impl<'de> Deserialize<'de> for Base64Bytes {
     }
 }
 
-/// Whether a value is encoded in JSON as plain text or as base64. It is also the serde visitor that
-/// decodes the value, with a single copy from the input into the buffer that the store keeps.
+/// The serde visitor that decodes a value from a JSON string, which holds either plain text or
+/// base64. It copies the bytes only once, into the buffer that the store keeps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ValueEncoding {
     Text,

@@ -26,8 +26,8 @@ pub(crate) trait JsonField: Sized {
     /// Writes the value to the object as the field `name`.
     fn put(&self, name: &str, to: &mut JsonObjectWriter);
 
-    /// Returns `None` if this value means "not set" in an optional JSON field. For example, the
-    /// lease id 0 means "no lease".
+    /// Converts the parsed value of an optional JSON field to an `Option`. A type overrides this if
+    /// one of its values means "not set". For example, the lease id 0 becomes `None`.
     fn or_none(self) -> Option<Self> {
         Some(self)
     }

@@ -101,8 +101,8 @@ impl Conditions {
         *self == Self::default()
     }
 
-    /// Returns whether the write has no condition on the key itself. It may still have a fencing
-    /// token (`fence`).
+    /// Returns whether the fencing token (`fence`) is the only condition, or there is none at all.
+    /// Either way, the write does not depend on the key's current state.
     pub fn is_fence(&self) -> bool {
         *self == Self { fence: self.fence, ..Self::default() }
     }

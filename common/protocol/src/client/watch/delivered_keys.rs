@@ -15,9 +15,9 @@ pub(super) struct WatchDeliveredKeys {
     /// For each key, a hash of the value that the watch delivered last. It shows whether the key
     /// has changed when the node sends all keys again after a reconnection.
     keys: BTreeMap<Key, u64>,
-    /// The replication modes whose initial list of keys is still incomplete. Causal and broadcast
-    /// mode keep no history, so the node sends all their current keys whenever a watch starts or
-    /// resumes.
+    /// The replication modes for which the node has not finished sending the current keys. A watch
+    /// in causal or broadcast mode starts and resumes with all current keys, since there is no
+    /// history to replay.
     awaited: Vec<Mode>,
     /// The keys received so far in the full list that the node sends when a watch resumes. If a key
     /// that the watch knew before is not in the complete list, it was deleted in the meantime.
@@ -25,9 +25,8 @@ pub(super) struct WatchDeliveredKeys {
 }
 
 impl WatchDeliveredKeys {
-    /// Prepares for the full list of current keys that the node sends when a watch starts or
-    /// resumes. It sends one list for each mode in `awaited`: the replication modes that keep no
-    /// history to resume from.
+    /// Called when a watch starts or resumes. `awaited` lists the watched replication modes that
+    /// keep no history. For each of them, the node is about to send all current keys.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         self.awaited = awaited;
         self.received = BTreeSet::new();

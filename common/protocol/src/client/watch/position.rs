@@ -42,9 +42,8 @@ pub(super) struct WatchPosition {
     /// revision, and the last key that it handled. The revision's changes up to and including that
     /// key are skipped.
     handled_up_to: Option<(u64, Key)>,
-    /// The replication mode of the watched keys if it is causal or broadcast; `None` for raft mode.
-    /// In those two modes, revision numbers are not Raft revisions, so the watch can't resume from
-    /// them.
+    /// Set if the watched keys are in causal or broadcast mode; `None` in raft mode. When it is
+    /// set, the node's revisions come from a local counter, so the watch can't resume from them.
     counting_mode: Option<Mode>,
     cluster: Option<ClusterId>,
     /// The highest Raft revision that any node has reported to this watch. It is used to detect a
@@ -79,8 +78,9 @@ impl WatchPosition {
         Ok(())
     }
 
-    /// Records the Raft revision that the connected node reports. If the watch has already seen a
-    /// higher revision, returns that higher one.
+    /// Records the Raft revision that the connected node reports, and checks whether that node is
+    /// behind. If it is, returns the highest revision that the watch has seen, which the node has
+    /// yet to reach.
     pub(super) fn on_node_revision(&mut self, revision: u64) -> Option<u64> {
         if self.counting_mode.is_some() {
             return None;
@@ -189,8 +189,9 @@ impl PartlyReceivedRevision {
         Some(std::mem::take(&mut self.events))
     }
 
-    /// Empties the buffer after a reconnection. The node will resend the incomplete revision from
-    /// its start, so the changes that were already delivered must be skipped.
+    /// Empties the event buffer after a reconnection. If the connection broke partway through a
+    /// revision, the node resends all events of that revision. Those that the application already
+    /// has will be skipped.
     fn begin_again(&mut self) {
         *self =
             Self { delivered: self.delivered, repeats_to_skip: self.delivered, ..Self::default() };
