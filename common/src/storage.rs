@@ -128,8 +128,8 @@ impl StorageError {
     }
 }
 
-/// Why stored bytes can't be used, without saying where they are. [`Self::at`] turns this into an
-/// error that names the file and the offset.
+/// The reason why data read from disk is unusable. [`Self::at`] adds the file name and the offset,
+/// which makes it a full error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StorageCorruption {
     /// The bytes belong to another node, or were written by a later release.
@@ -175,9 +175,9 @@ pub enum FreeSpace {
 /// the cluster could stay blocked forever.
 pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
-// Check that clients still get a share of a full disk's emergency reserve after `MAINTENANCE_BYTES`
-// is set aside, even with the smallest WAL segments. The reserve is half a segment, less a header
-// and the space for Raft's votes.
+// Check that a full disk's emergency reserve has space left for clients, even with the smallest WAL
+// segments. Half a segment must hold `MAINTENANCE_BYTES`, a header, Raft's votes and the clients'
+// share. The factor 3 leaves a margin for the last three.
 const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
 impl FreeSpace {

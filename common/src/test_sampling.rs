@@ -5,8 +5,10 @@ use proptest::test_runner::Config;
 
 const PARTS: u32 = 10;
 
-/// Returns the seeds that a randomized test should run. That is 1 to `count`, or every tenth of
-/// them if the variable `TEST_PART` is a number. `TEST_SEEDS=N` overrides both, and selects 1 to N.
+/// Returns the seeds that a randomized test should run: 1 to `count` by default. Two environment
+/// variables change that:
+/// - `TEST_PART=P` keeps only the seeds with the same last digit as P.
+/// - `TEST_SEEDS=N` selects 1 to N, and overrides `TEST_PART`.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {
     let requested = number("TEST_SEEDS");
     let part = number("TEST_PART").filter(|_| requested.is_none());

@@ -17,9 +17,10 @@ use crate::config::Config;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// A node counts as stalled after this long without progress, if it is the leader or has entries to
-/// apply. Leases don't age during a stall. Shorter delays are ignored, so that slow disks don't
-/// make leases end late.
+/// How long a node may make no progress before it counts as stalled, which stops leases from
+/// ageing. It is long enough that a merely slow disk does not prolong leases.
+///
+/// Only the leader, or a node with entries to apply, is expected to make progress.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// A node counts as stalled only after this many heartbeat intervals without progress. An idle
@@ -37,12 +38,12 @@ pub(super) struct LogClock {
     /// The total time for which this node has been stalled: it should have made progress, but did
     /// not.
     stalled: Duration,
-    /// The start of a possible stall: since when this node has been waiting for progress. `None` if
-    /// it neither leads nor has unapplied entries, or if it has just made progress.
+    /// When this node began to wait for progress; a long wait counts as a stall. Only the leader,
+    /// or a node with unapplied entries, waits. Applying an entry resets this to `None`.
     waiting_since: Option<Time>,
-    /// The point from which a leader computes the timestamps of its log entries. The pair has the
-    /// time of its election (monotonic, without this node's stalls), and the timestamp at that
-    /// moment, in milliseconds.
+    /// The values of two clocks at the moment when this node was elected leader:
+    /// - `running_time()`, this node's monotonic clock without its stalls;
+    /// - the log's clock, in milliseconds, from which the timestamps of new entries count on.
     leadership_start: (Time, u64),
     /// When this node last heard from a Raft leader, or was the leader itself. The fields are:
     /// - the monotonic time;
@@ -52,8 +53,8 @@ pub(super) struct LogClock {
     /// When this node last applied a log entry with a timestamp, or installed a snapshot. Measured
     /// in monotonic time without this node's stalls.
     stamped_at: Time,
-    /// The time since this node last applied a timestamped log entry, counting only the periods in
-    /// which it was in contact with a leader and was not stalled.
+    /// How long the cluster has had a leader since this node last applied a timestamped log entry.
+    /// Only time in contact with the leader counts, and this node's stalls are left out.
     led_duration: Duration,
 }
 
@@ -100,15 +101,14 @@ impl LogClock {
         self.led_duration = Duration::ZERO;
     }
 
-    /// Records that this node has heard from the leader of `term`. If the cluster seems to have had
-    /// no leader since the previous contact, returns the length of that outage, minus this node's
-    /// stalls.
+    /// Records that this node has heard from the leader of `term`. If the cluster seems to have
+    /// been leaderless since the previous contact, returns for how long, minus this node's stalls.
     ///
-    /// The gap between the two contacts is an outage if it exceeds two heartbeat intervals (a
-    /// leadership transfer is quicker), and one of these holds:
-    /// - The term has changed.
-    /// - The gap exceeds the election timeout. An unchanged term proves nothing then: a node that
-    ///   was frozen can receive old heartbeats of a leader that is gone.
+    /// The cluster is presumed leaderless if the term has changed, or if the silence outlasted the
+    /// election timeout. The second test is for a node that was frozen: on waking, it may receive
+    /// old heartbeats of a leader that is gone.
+    ///
+    /// A silence of up to two heartbeat intervals never counts, as during a leadership transfer.
     pub(super) fn on_contact(&mut self, at: Time, term: u64, config: &Config) -> Option<Duration> {
         let (before, running_before, term_before) = self.contact.unwrap_or_default();
         let running = self.running_time_at(at).max(running_before);
@@ -125,9 +125,9 @@ impl LogClock {
         self.contact.is_some_and(|(.., contact_term)| contact_term == term)
     }
 
-    /// Estimates the milliseconds since the last applied log entry, on the clock by which the
-    /// leader timestamps entries. The estimate is too high if the leader has stalled unnoticed,
-    /// because a stall stops that clock.
+    /// Estimates how many milliseconds the leader's log clock has advanced since this node last
+    /// applied an entry. That clock stops while the leader is stalled. This node may not notice
+    /// such a stall, and then estimates too much.
     pub(super) fn led_ms(&self) -> u64 {
         millis(self.led_duration)
     }

@@ -16,7 +16,9 @@ use crate::kv::state::State;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::time::Time;
 
-/// Compacted history is kept at most this long. A reader that needs it for longer can't keep up.
+/// After a compaction, running watches and lists can still read the removed history from a copy in
+/// memory. This is how long that copy is kept at most. A reader that needs longer is too slow to
+/// keep up with the writes.
 const AGE_MAX: Duration = Duration::from_mins(5);
 
 /// How long compacted history is kept for a client that pauses between two pages of a list, or
@@ -34,12 +36,14 @@ const COMPACTIONS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct HistoryRetention {
     all: VecDeque<RetainedHistory>,
-    /// A running total of the bytes of compacted history that the live state has freed. An older
-    /// clone of the state still holds what was freed after it was made, so the growth of this total
-    /// shows how much memory the clone costs.
+    /// The total bytes of compacted history that the live state has freed so far.
+    ///
+    /// It is used to measure the memory cost of each clone of the state in `all`. History that was
+    /// freed since a clone was made stays in memory as long as the clone does.
     swept_bytes: u64,
-    /// When this node last had an open `watch_range` request. Its client may pause by closing the
-    /// watch and reopening it soon after, so compacted history is kept a while longer.
+    /// When this node last had an open `watch_range` request. A client may pause such a watch by
+    /// closing it and reopening it later. So the copies in `all` are kept a while after the watch
+    /// closes.
     watched_at: Option<Time>,
     /// When a watch last needed any of the compacted history that is kept in memory.
     needed_at: Time,
@@ -77,9 +81,11 @@ impl HistoryRetention {
         self.swept_bytes += bytes;
     }
 
-    /// Records that a watch is open whose client may pause and then ask for recent events again.
-    /// Compacted history is then kept a while longer, even if all its events were sent. `is_needed`
-    /// tells whether a watch has yet to read any of the given revisions.
+    /// Delays freeing the copies of compacted history, because a watch is open whose client may
+    /// pause and then ask for recent events again.
+    ///
+    /// `is_needed` tells whether some watch has yet to read any of the given revisions. If that is
+    /// true of the copies' revisions, the delay starts anew.
     pub(super) fn on_watched(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
         self.watched_at = Some(now);
         let ends = self.all.front().zip(self.all.back());
@@ -89,20 +95,20 @@ impl HistoryRetention {
         }
     }
 
-    /// Returns a clone of the state in which the compacted `revision` is still readable, if one was
-    /// kept.
+    /// Returns the copy of the state that was saved when `revision` was compacted, so that running
+    /// watches and lists can still read it. Returns `None` if there is no such copy.
     pub(super) fn with(&self, revision: u64) -> Option<&State> {
         let found =
             self.all.get(self.all.partition_point(|kept| kept.revisions.end <= revision))?;
         found.revisions.contains(&revision).then_some(&found.state)
     }
 
-    /// Frees the compacted history that was kept for running watches and lists, the oldest first.
-    /// Stops at the first part that a reader may still need, unless that part is over a limit on
-    /// age, count or memory.
+    /// Drops the clones of the state that were saved at compactions for running watches and lists.
+    /// Goes from the oldest to the newest, and stops at the first clone that a reader may still
+    /// need.
     ///
-    /// Each part is a clone of the state. Its memory limit is the size of its history plus
-    /// `extra_bytes`.
+    /// A clone is dropped regardless if it is too old, there are too many, or it pins too much
+    /// memory. It may pin as many bytes as its own history has, plus `extra_bytes`.
     pub(super) fn release(
         &mut self,
         now: Time,
@@ -123,9 +129,9 @@ impl HistoryRetention {
             {
                 break;
             }
-            // Drop this clone of the state in the background if that may free much memory. If
-            // `bytes` is 0, the live state still shares all of the clone's history, so dropping it
-            // here is cheap.
+            // `bytes` is how much history the live state has freed since this clone was made. If it
+            // is 0, both still share all that memory, so dropping the clone here is cheap.
+            // Otherwise, drop it in the background.
             garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
         }
         if !garbage.is_empty() {

@@ -221,8 +221,9 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Admits and proposes a write that a peer has forwarded or this node has issued itself. The
-    /// write is held back while the leader is busy.
+    /// Handles a write that a peer has forwarded or this node has issued itself. Checks it against
+    /// limits such as the quota, and proposes it. The write is queued instead while the leader
+    /// can't append it, as during a leadership transfer.
     pub(super) fn on_write(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let holds_all = holds_all_writes(self.replica.raft());
         let copies = || {
@@ -283,7 +284,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes maintenance at once, if the history or the remembered replies exceed their limits.
+    /// Frees memory without waiting for the next heartbeat, if a size limit is exceeded. Proposes
+    /// to compact the history, or to shrink the replies that are stored for retried writes.
     pub(super) fn maintain_if_urgent(&mut self) {
         if maintenance::is_urgent(self.replica) {
             self.maintain();
@@ -297,10 +299,10 @@ impl LeaderStepContext<'_> {
         self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        // The disk is too full for the entry that lists the expired leases. Fall back to the tiny
-        // `LogLeases` entry, which makes every lease expire by the log's timestamps. Do so only if
-        // all leases have expired: a live lease would from then on need a log entry for each
-        // renewal, which a full disk refuses.
+        // If the disk is too full for an entry that lists the expired leases, propose the tiny
+        // `LogLeases` entry instead. It moves all leases from memory to the log, where they run out
+        // after one more TTL. Do so only if all have expired. A live lease would afterwards need a
+        // log entry for each renewal, which a full disk refuses.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
@@ -419,9 +421,11 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// If this node still leads and no leadership transfer is running, fails the requests for a
-    /// transfer with a timeout. Then, if the leader accepts writes again, resumes the writes that
-    /// it had delayed, and returns `true`.
+    /// Cleans up after a leadership transfer that has failed, and resumes the writes that the
+    /// leader had delayed. Whoever requested the transfer gets a timeout error.
+    ///
+    /// Returns `true` if writes were resumed. They are not while a transfer is running, or while
+    /// the leader has another reason to delay them.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {
@@ -493,8 +497,9 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Resumes the membership changes whose test of the new voters has succeeded or timed out. The
-    /// test is that a majority of the new voters stores an empty log entry.
+    /// Continues the membership changes that were waiting for a trial of the new voters. In a
+    /// trial, a majority of the new voters must store an empty log entry in time. Once the trial is
+    /// over, the change is validated again, and is either made or refused.
     pub(super) fn end_trials(&mut self, now: Time) {
         while let Some(trial) = self.parts.trials.take_ended(now, self.replica.raft()) {
             self.lead(now, trial.requester, trial.request, Some(trial.entry));

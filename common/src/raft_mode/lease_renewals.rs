@@ -28,7 +28,7 @@ pub(super) struct LeaseRenewalTimes {
 impl LeaseRenewalTimes {
     /// Called before each event. The first call after a restart counts all leases as renewed `now`.
     /// This is the safe assumption, because the restart has erased the renewals that this node had
-    /// acknowledged. Spec: Restart.
+    /// acknowledged. Spec: the action `Restart` in `spec/Lease.tla`.
     pub(super) fn begin_step(&mut self, now: Time) {
         self.all_renewed.get_or_insert(now);
     }
@@ -50,9 +50,12 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// Called after a command is applied. Each lease that it granted or changed counts as renewed
-    /// `now`. That also covers a renewal that this node ignored because it arrived before the
-    /// grant. A lease that has ended, or is renewed through the log, is forgotten instead.
+    /// Updates the renewal times of the leases that the command just applied has granted, changed
+    /// or ended.
+    ///
+    /// A lease whose renewals are kept in memory counts as renewed `now`. That makes up for any
+    /// renewal that arrived before the grant, and was ignored. Any other lease needs no renewal
+    /// time here, so its entry is removed.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {
             if leases.unlogged(lease).is_some() {
@@ -82,7 +85,8 @@ impl LeaseRenewalTimes {
         leases: &Leases,
     ) -> Option<Vec<u64>> {
         // Ignore a deposed leader. The new leader may already have collected this node's renewal
-        // times, and would miss a renewal that is acknowledged now (T4).
+        // times. It would miss a renewal that is acknowledged now, and expire the lease early
+        // (pitfall T4 in `spec/PROPERTIES.md`).
         if poll.term.0 < raft.term() {
             return None;
         }
@@ -95,8 +99,10 @@ impl LeaseRenewalTimes {
                 Some(Vec::new())
             }
             LeaseQuestion::Recall { applied } => {
-                // Don't answer if this node lags and lacks some of the leases. It would have to
-                // report those as just renewed, so every election would prolong them.
+                // A new leader is asking for the leases' ages. For an unknown lease, the only safe
+                // answer is 0, which restarts its TTL. A lagging node would thus prolong leases at
+                // every election. So answer only if this node has caught up, or knows all the
+                // leases.
                 let knows = raft.applied_index() >= applied.0 || poll.leases.iter().all(is_known);
                 let age = |lease: &LeaseId| {
                     if is_known(lease) { millis(self.age(now, *lease)) } else { 0 }

@@ -63,8 +63,9 @@ pub enum Message {
     /// fencing token `token` no longer waits. As of `revision`, it has either got the lock
     /// (`is_granted`) or ended without it. A request that still waits gets no answer.
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
-    /// The leader asks a voter to keep lease renewals in memory, or to report the ones it has kept.
-    /// Needs cluster version 3.
+    /// A leader's message to a voter about lease renewals, which bypass the Raft log. Voters keep
+    /// the renewals in memory, so that the next leader can collect them. This message either
+    /// delivers renewals or collects them. Needs cluster version 3.
     LeasePoll(LeasePoll),
     /// A voter's answer to a `LeasePoll`. If the leader asked for renewal times, `ages_ms` has the
     /// time since each lease was last renewed; otherwise it is empty.
@@ -80,7 +81,8 @@ pub enum Message {
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
 }
 
-/// A leader's request to the voters about unlogged leases, whose renewals are kept only in memory.
+/// A leader's request that the voters record the renewal of `leases`, or report when they were last
+/// renewed. These renewals are kept only in memory, not in the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePoll {
     pub term: Term,
@@ -94,11 +96,12 @@ pub struct LeasePoll {
 /// What a [`LeasePoll`] asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseQuestion {
-    /// The voter should record the leases as just renewed.
+    /// The receiver should record that the leases in `LeasePoll::leases` were just renewed.
     Remember,
-    /// The voter should report how long ago each listed lease was renewed. `applied` is the
-    /// leader's applied index. A voter that is behind it, and lacks one of the leases, does not
-    /// answer.
+    /// The receiver should report how long ago each lease in `LeasePoll::leases` was renewed.
+    ///
+    /// `applied` is the leader's applied index. A receiver that is behind it may not know all the
+    /// leases yet. It then stays silent, because guessing would prolong them.
     Recall { applied: Index },
 }
 

@@ -14,8 +14,9 @@ pub(super) enum FullOrPartialReply {
     Partial,
 }
 
-/// The Raft layer's share of a reply, which its caller completes. For example, a list may span keys
-/// in several replication modes, and this part then has those that Raft replicates.
+/// An incomplete reply from the Raft layer, which the node or its driver finishes. For example, a
+/// list may span several replication modes. This then holds only the keys in raft mode, and the
+/// node adds the others.
 #[derive(Debug)]
 pub(crate) struct RaftReplyPart {
     pub(crate) request: RequestId,

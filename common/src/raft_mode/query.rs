@@ -16,8 +16,8 @@ use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::state_reads::look_up;
 
-/// A read of this node's replicated state. Most come from clients. The others are internal: after a
-/// write has changed the replication modes or access rules, they read the new ones for its reply.
+/// A read of this node's replicated state. It is usually a client's read request. A write that
+/// changes replication modes or access rules also ends with a read, which builds the write's reply.
 #[derive(Debug)]
 pub(super) enum StateQuery {
     /// A client's read request.
@@ -25,13 +25,15 @@ pub(super) enum StateQuery {
     /// A client's request to show or list leases, with each lease's remaining milliseconds as
     /// reported by the leader.
     Timed(Request, Vec<(LeaseId, u64)>),
-    /// Reads the replication mode of each key prefix, for the reply to a request that changes a
-    /// mode. With `Some(index)`, it first waits until the change that began at that log index has
-    /// succeeded or failed. `None` is for a retried request, which need not wait.
+    /// A query for the table of replication modes, to answer a request that changed a mode.
+    ///
+    /// `Some(index)` identifies, by its log index, a change that needs the members' consent. The
+    /// query waits until that change succeeds or fails. `None` is for a retry of a change that is
+    /// already complete.
     ModesSet(Option<u64>),
-    /// Reads the replication mode of each key prefix, for the reply to a `mode_set` request. The
-    /// number is the revision at which that request was applied, which is needed to look up whether
-    /// it changed anything.
+    /// A query for the table of replication modes, to answer a `mode_set` request. Holds the
+    /// revision at which the request was applied. The reply's `changed` flag is false if `Replica`
+    /// has recorded a no-op at that revision.
     ModeSetAt(u64),
     /// Builds the reply to a change of the access rules, which lists the new rules.
     RulesSet,

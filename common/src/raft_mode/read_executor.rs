@@ -47,9 +47,8 @@ pub(super) struct ReadExecutor {
     waiting: VecDeque<(ReadRecipient, Request, State)>,
     running: Vec<RunningRead>,
     pages: PaginationCache,
-    /// Read results that are only part of a reply, such as the Raft keys of a list that spans
-    /// several replication modes. The caller collects them after each event, and completes the
-    /// replies.
+    /// The replies that the caller still has to complete; it collects them after each event. For
+    /// example, a list that spans several replication modes has only its raft-mode keys so far.
     partial_replies: Vec<RaftReplyPart>,
 }
 
@@ -139,9 +138,11 @@ impl ReadExecutor {
         self.pages.expire(replica.now(), replica.jobs());
     }
 
-    /// Records that a page of a list was cut short, so that the client will ask for the next one.
-    /// The list's revision then stays readable for a while, even if it is compacted. `rest` has
-    /// that revision, and whether the page was empty.
+    /// Keeps a list's revision readable for a while, even if it is compacted, because the client
+    /// will ask for the next page.
+    ///
+    /// `rest` is `(revision, page was empty)`. After an empty page, the next request has no start
+    /// key, and must be recognized without one.
     pub(super) fn expect_rest(&mut self, now: Time, rest: (u64, bool)) {
         self.pages.expect(now, rest);
     }

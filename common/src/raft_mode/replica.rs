@@ -64,26 +64,25 @@ pub(super) struct Replica {
     /// How many changes the event loop has added to the history since compacted history was last
     /// freed (`sweep`). The next `sweep` frees more in proportion, to keep up with the writes.
     changes: usize,
-    /// The backlog of `keep_value` writes, which copy a key's stored value, that this leader has
-    /// proposed. The pair has the log index of the last one, and the estimated total bytes to copy.
-    /// The backlog is empty once that index is applied.
+    /// How much copying the leader's unapplied `keep_value` writes will cause, as
+    /// `(log index of the last such write, estimated bytes)`. Each write copies a key's value.
     copying: (Index, u64),
     /// The revisions of recent `mode_set` requests that changed nothing, so their replies can say
-    /// so. A flag in `Outcome`, which is stored and sent, would need a new cluster version.
+    /// so. They are kept here because adding a flag to `Outcome` would need a new cluster version.
     repeated_modes: VecDeque<u64>,
 }
 
-/// How many `mode_set` requests that changed nothing are remembered, so that their replies can say
-/// so. It equals the most requests that one connection can have in flight.
+/// How many no-op `mode_set` requests are remembered. A reply is built later, and must then say
+/// that nothing changed. This equals the most requests that one connection can have in flight.
 const REPEATED_MODES_MAX: usize = 1_024;
 
 /// Compacted history is freed gradually. Each `sweep` frees this many old changes, plus two for
 /// each change that was added since the previous one.
 const SWEEP_MIN: usize = 2_000;
 
-/// The leader delays new `keep_value` writes while the unapplied ones have this many bytes to copy.
-/// Such a write is small, but copies a key's whole value into the history. Without a limit, the
-/// history could grow faster than it is compacted.
+/// A `keep_value` write is small, but copies a key's whole value into the history. The leader
+/// delays further ones while this many bytes are waiting to be copied. Otherwise the history could
+/// grow faster than it is compacted.
 const COPYING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Expensive log entries are normally applied in the background. Above this backlog of unapplied
@@ -132,9 +131,8 @@ impl Replica {
         &self.state
     }
 
-    /// Returns a state in which a watch or list can go on reading at `revision`. If that revision
-    /// was compacted, this is an older copy that was kept for such readers. Without such a copy, it
-    /// is the current state.
+    /// Returns the state from which a running watch or list should read `revision`. That is the
+    /// copy saved when `revision` was compacted, if there is one, or else the current state.
     pub(super) fn state_with(&self, revision: u64) -> &State {
         self.retention.with(revision).unwrap_or(&self.state)
     }
@@ -158,8 +156,8 @@ impl Replica {
         self.jobs.cost_max()
     }
 
-    /// Called when the leader proposes `request`. If it has `keep_value` writes, which copy a key's
-    /// stored value, adds their estimated size to the backlog of bytes to copy.
+    /// Called when the leader proposes `request`. Adds up the bytes that its `keep_value` writes
+    /// will copy, so that the leader can delay such writes when too much copying is pending.
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
         // An earlier entry that is still unapplied may enlarge a value before this request copies
         // it. `coming` is the largest value that those entries could store.
@@ -226,9 +224,9 @@ impl Replica {
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
             let at = Time(now.0.saturating_sub(silence));
-            // Prolong leases by a gap in contact with the leader only if the cluster really had no
-            // leader. Assume so if this node voted in this term, or had heard this leader before.
-            // If it did neither, it was merely cut off while the others had a leader.
+            // Leases must not age during a leaderless period, but this node may merely have been
+            // cut off. Trust that the silence was an outage only if the node took part in this
+            // term: it voted in the election, or had heard this leader before.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
             let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
@@ -243,8 +241,8 @@ impl Replica {
         self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
     }
 
-    /// The size limit of the history, in bytes. A quota can lower the configured limit: the history
-    /// then gets what the data leaves of 90 % of the quota, but at least 10 % of the quota.
+    /// The size limit of the history, in bytes. With a quota, data and history together should fit
+    /// into 90 % of it. The history always gets 10 % of the quota, up to the configured limit.
     pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
             |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
@@ -433,7 +431,8 @@ impl Replica {
         self.describe_state();
     }
 
-    /// Applies the committed entries during log replay, and frees compacted history at once.
+    /// Applies the committed entries during log replay. Frees all compacted history in one go,
+    /// rather than gradually as in normal operation.
     pub(super) fn apply_replayed(&mut self) {
         self.apply_silently();
         self.state.history.sweep(usize::MAX);
@@ -455,9 +454,9 @@ impl Replica {
         self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
     }
 
-    /// Handles a configuration entry that removes a voter because a joining node is taking over its
-    /// name. Reserves the vacant voter position for the joining node. That node is found through
-    /// the invitation or join secret that it used, as the preceding log entry has recorded.
+    /// If `payload` removes a voter that a new node is replacing under the same name, reserves the
+    /// vacant voter position for the new node. The new node's id comes from the invitation or
+    /// cluster secret that it joined with.
     fn reserve_seat(&mut self, index: Index, payload: &Payload) {
         let Payload::Configuration(_) = payload else { return };
         let joining_as = |name: &NodeName| {
@@ -583,7 +582,8 @@ impl Replica {
             .with_hint("run distdbctl wait synced")
     }
 
-    /// The failure while a full disk or a stall keeps this node from applying committed entries.
+    /// Builds the error for a node that can't apply committed entries: its disk is full or it
+    /// hangs.
     pub(super) fn cannot_apply(&self) -> Failure {
         let name = &self.config.name;
         let lacking = self.raft.lacking();
@@ -602,9 +602,9 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// The bytes that count against `quota`. History is not counted, because it is compacted when
-    /// space is needed. Of the data that expires by itself, such as the replies stored for retries,
-    /// only the excess over half of the quota counts.
+    /// The bytes that count against `quota`. History is free, because it is compacted when space is
+    /// needed. Self-expiring data, such as the replies stored for retries, is free up to half the
+    /// quota. Any more of it counts, but never as more than half the quota.
     pub(super) fn quota_used(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);
@@ -617,11 +617,11 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether `request` may keep the name of the etcd user who sent it. Log entries can store a
-    /// user name only from cluster version 3 on, so before that a write normally loses it.
+    /// Whether the etcd user's name may stay attached to `request`. Log entries can store that name
+    /// only from cluster version 3 on, so in older clusters it is removed from writes.
     ///
-    /// A write keeps the name anyway if etcd authentication is enabled. So does a write that itself
-    /// needs version 3, since an older cluster refuses it.
+    /// There are two exceptions: etcd authentication is enabled, or the write itself needs
+    /// version 3. An older cluster refuses such a write anyway.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()
@@ -665,7 +665,8 @@ impl Replica {
         if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
-    /// The timestamp in milliseconds that the log has reached, including unapplied entries.
+    /// The time in milliseconds on the clock that stamps log entries. A new leader counts on from
+    /// it.
     fn last_log_ms(&self) -> u64 {
         let log = self.raft.log();
         let unapplied = self.raft.applied_index() + 1..=log.last().index.0;
@@ -673,8 +674,7 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        // Use the timestamp of the latest unapplied entry. If there is none, add the estimated
-        // elapsed time to the timestamp of the last applied entry.
+        // Use the newest unapplied entry's timestamp, or else the estimate from `read_stamp`.
         stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }

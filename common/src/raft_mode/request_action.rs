@@ -74,15 +74,15 @@ impl RequestDispatch {
         matches!(self, Self::Write { is_tagged: true, .. } | Self::Read(_) | Self::Await(_))
     }
 
-    /// The lock's name, if this is a `leader` request, which may wait for the lock's next holder.
+    /// If this request asks who holds a lock (the `leader` operation), returns the lock's name.
+    /// Such a request may wait for the lock's next holder.
     pub(super) fn observed_lock(&self) -> Option<&Key> {
         let Self::Read(StateQuery::Client(Request::Leader(leader))) = self else { return None };
         Some(&leader.name)
     }
 
-    /// Whether the client's request may change the replicated state. A change of replication modes
-    /// or access rules ends with an internal read that builds its reply, and still counts as a
-    /// change then.
+    /// Whether the client's request may modify the replicated state. This is also true for the
+    /// internal read that builds the reply to a write of replication modes or access rules.
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
@@ -101,7 +101,7 @@ impl RequestDispatch {
 pub(super) enum ReadFreshness {
     /// The state must have every write that was acknowledged before the read arrived.
     Linearizable,
-    /// The state must have reached this revision.
+    /// The read waits until this node has applied this revision, which the client has already seen.
     Session(u64),
     /// The state must have reached this revision, which some node has reported to the client.
     /// Unlike a session read, the read fails instead of waiting if even the leader is behind that

@@ -18,8 +18,8 @@ pub(crate) struct WalIndexCoverage {
 }
 
 impl WalIndexCoverage {
-    /// Extends this summary of stored log positions by those of a newly appended write-ahead log
-    /// frame.
+    /// Updates this summary after a frame was appended to the write-ahead log. `frame` describes
+    /// the log positions in that frame.
     pub(crate) fn add(&mut self, frame: Self) {
         self.marks.raise(frame.marks);
         let both = [self.raft_behind, frame.raft_behind];
@@ -32,12 +32,13 @@ impl WalIndexCoverage {
 pub(crate) struct SnapshotCoverage {
     /// An index in the Raft log.
     pub(crate) raft: u64,
-    /// A position in the causal log.
+    /// The position in causal mode's log up to which snapshots cover it, or must cover it.
     pub(crate) causal: u64,
 }
 
 impl SnapshotCoverage {
-    /// Returns the coverage of one snapshot of `kind` that ends at the position `mark`.
+    /// Describes one snapshot, which covers the log of `kind` (Raft or causal mode) up to the
+    /// position `mark`. The position for the other log is 0.
     pub(crate) fn of(kind: Kind, mark: u64) -> Self {
         match kind {
             Kind::Raft => Self { raft: mark, causal: 0 },

@@ -135,8 +135,8 @@ impl<R: BufRead> WalFrameReader<R> {
         self.offset + self.rest.len() + self.zeros
     }
 
-    /// Returns the last complete frame, and the length of the data after it, up to its last
-    /// non-zero byte.
+    /// Returns the last complete frame, and how many bytes of data follow it. Trailing zeros are
+    /// not counted.
     pub(super) fn into_end(self) -> (Vec<u8>, usize) {
         (self.last, trimmed_len(&self.rest))
     }

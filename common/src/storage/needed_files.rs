@@ -13,8 +13,9 @@ pub struct Needed {
 }
 
 impl Needed {
-    /// Returns the name of a needed file that is not among `files`, or a pattern for a missing
-    /// snapshot. Returns `None` if all are present.
+    /// Returns the name of a needed file that is not among `files`, or `None` if all are present.
+    /// Any recent enough snapshot will do, so a missing snapshot is reported as a glob, such as
+    /// `snapshot-*`.
     pub fn missing_among(&self, files: &[String]) -> Option<String> {
         let lacks = |(kind, mark): &&(Kind, u64)| {
             *mark > 0

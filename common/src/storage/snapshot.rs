@@ -21,37 +21,43 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// size.
 const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-/// How many snapshots Raft or causal mode may take in a row before the other one must take a
-/// snapshot too. They share the WAL, so a few old records of an idle protocol would keep segments
-/// from being deleted. With a limit of 1, two busy protocols would trigger each other, and write
-/// twice as many snapshots as needed.
+/// After this many snapshots in a row by Raft, causal mode must take one too, and vice versa. The
+/// two share the WAL, so a few old records of an idle protocol would keep segments from being
+/// deleted.
+///
+/// The limit is not 1, because every snapshot of one busy protocol would then force one of the
+/// other. That would double the number of snapshots.
 pub(crate) const PASSED_MAX: u32 = 2;
 
-/// Whether a protocol (Raft or causal mode) should take a snapshot because its old records keep
-/// segments of the shared WAL from being deleted. `passed` is how many snapshots the other protocol
-/// has taken since this one's last. The threshold drops to 1 when disk space is low.
+/// Whether a protocol (Raft or causal mode) is holding up the deletion of shared WAL segments, and
+/// so should take a snapshot.
+///
+/// `passed` is how many snapshots the other protocol has taken since this one's last. It must reach
+/// `PASSED_MAX`, or just 1 if disk space is low.
 pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
     passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
 
-/// A small state is snapshotted at the configured interval of N log entries, and a large one less
-/// often. A state is small if its size is at most `SMALL_BYTES`, and at most N times
-/// [`SMALL_BYTES_PER_ENTRY`].
+/// The largest state that counts as small. A small state is snapshotted at the configured interval,
+/// and a large one less often.
 const SMALL_BYTES: u64 = 16 * 1024 * 1024;
+/// With a short snapshot interval, fewer states count as small. A small state has at most this many
+/// bytes for each log entry of the interval.
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// The snapshot of a large state is postponed to at most this multiple of the configured interval,
-/// so that restarts stay short.
+/// The most by which a large state may stretch the configured snapshot interval. The limit keeps
+/// restarts short.
 ///
-/// Within that limit, it waits until the log has grown by the state's size, or has reached its
-/// maximum size. That way, snapshots usually write no more bytes than the log does.
+/// Snapshots of a large state are expensive, so they normally wait until the log is as large as the
+/// state, or is full. That way, snapshots usually write no more bytes than the log does.
 const LARGE_STATE_FACTOR: u64 = 16;
 
 /// Whether it is time to snapshot a state of `state_bytes` bytes.
 ///
-/// Since the last snapshot, the log has grown by `behind` entries and `behind_bytes` bytes. A
-/// snapshot is due if any of these holds:
-/// - `behind` has reached `after`, the configured interval. A large state waits longer.
+/// Since the last snapshot, the log has grown by `behind` entries and `behind_bytes` bytes. `after`
+/// is the configured interval, in entries. A snapshot is due if any of these holds:
+/// - `behind` has reached `after`, and the state is small or no larger than `behind_bytes`.
+/// - `behind` has reached `after` times `LARGE_STATE_FACTOR`.
 /// - `behind_bytes` has reached `log_bytes_max`, or a quarter of that if disk space is low.
 /// - `behind_bytes` has reached both `state_bytes` and `LOG_KEPT_BYTES`.
 /// - The disk is full, and `behind` is not 0.
@@ -100,9 +106,9 @@ impl From<io::Error> for SnapshotError {
 /// Which protocol's state a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A snapshot of raft mode (lab 3), which covers the Raft log up to an index.
+    /// A snapshot of raft mode, which covers the Raft log up to an index.
     Raft,
-    /// A snapshot of causal mode (lab 2), which covers that mode's log up to a position.
+    /// A snapshot of causal mode, which covers that mode's log up to a position.
     Causal,
 }
 

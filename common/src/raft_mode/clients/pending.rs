@@ -36,8 +36,9 @@ use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most client requests that may wait for an answer on this node. Even at this limit, each
-/// connection may have a few requests waiting, so that greedy clients can't shut out others.
+/// A soft limit on the client requests that wait for an answer on this node. Beyond it, only
+/// connections with very few waiting requests may add more. So greedy clients can't shut out
+/// others.
 const PENDING_MAX: usize = 20_000;
 
 /// The unanswered requests of this node's clients, with their deadlines.
@@ -213,8 +214,11 @@ impl PendingRequests {
     }
 
     /// Whether the write `request` can be sent to the leader of `term` now, without reordering its
-    /// connection's writes. It can if the connection's previous unanswered write went to that same
-    /// leader, or if there is no such write.
+    /// connection's writes. It can if the previous unanswered write went to that same leader, or if
+    /// there is none.
+    ///
+    /// A write that jumped the queue to that leader (`has_overtaken`) does not count as the
+    /// previous write. The writes that it passed may still be unsent.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let is_in_order =
             |earlier: &PendingRequest| !earlier.has_overtaken || earlier.leader_term != Some(term);
@@ -224,9 +228,8 @@ impl PendingRequests {
         write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// If `overtakes` is true, marks the write `id` as sent ahead of its connection's earlier
-    /// writes, as a lease renewal may be. The mark keeps later writes from following it past those
-    /// earlier writes.
+    /// If `overtakes` is true, records that the write `id` jumped its connection's queue, as a
+    /// lease renewal may. Later writes must still wait for the writes that it passed.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
@@ -238,7 +241,8 @@ impl PendingRequests {
         self.change(id, |pending| pending.leader_term = Some(term));
     }
 
-    /// Queues a request to be routed again. Returns the term of the leader that was handling it.
+    /// Queues a request to be sent to a leader again. Returns the term of the leader that it was
+    /// last sent to, or `None` if no leader has it.
     pub(super) fn retry(&mut self, request: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(request)?;
         self.waiting.insert(request);
@@ -271,9 +275,9 @@ impl PendingRequests {
         });
     }
 
-    /// Delays the reply to a write until this node has applied the write too, and not only the
-    /// leader. To that end, the pending write is replaced by the local read `query`, whose result
-    /// becomes the reply.
+    /// Turns the pending write `id` into the read `query`, whose result becomes the write's reply.
+    /// The read is linearizable, so it waits until this node has applied the write. The client thus
+    /// gets its reply only once the write is in effect here.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
             pending.action = RequestDispatch::Read(query);

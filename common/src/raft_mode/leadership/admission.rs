@@ -83,9 +83,10 @@ impl WriteAdmission {
         }
     }
 
-    /// Called when the log is applied up to `applied`. A write with an idempotency key (`once`)
-    /// reserves quota for its stored reply while it is unapplied. This releases the reservations of
-    /// the applied writes, whose replies now count as part of the state.
+    /// Releases the quota that was reserved for the writes up to the log index `applied`.
+    ///
+    /// The reply to a write with an idempotency key (`once`) is stored, so the leader reserves
+    /// space when it proposes the write. After the write is applied, the real reply counts instead.
     pub(super) fn on_applied(&mut self, applied: Index) {
         while let Some((index, bytes)) = self.once.front().copied()
             && index <= applied
@@ -153,9 +154,10 @@ impl WriteAdmission {
     }
 }
 
-/// Checks that the disks have space for a write. A full disk still has an emergency reserve, which
-/// only writes that add no data, such as deletes, may use. Such a write must leave `spare` bytes of
-/// the reserve.
+/// Checks that the disks have space for a write.
+///
+/// If they don't, a write that adds no data, such as a delete, may use the log's emergency reserve.
+/// `spare` is how many bytes of that reserve must remain afterwards.
 pub(super) fn check_free_space(
     replica: &Replica,
     command: &Bytes,
@@ -177,9 +179,11 @@ pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }
 
-/// Decodes a proposal's request, so that the caller can check whether it copies a stored value or
-/// renews a lease. Returns `None` for a plain put, which does neither, so that the most common
-/// write is not decoded.
+/// Decodes a proposal's request, unless it is a plain put. Skipping the most common write saves
+/// time.
+///
+/// Callers look for two other kinds of write. The leader may have to delay a `keep_value` write,
+/// which copies the key's current value. A lease renewal may go ahead of delayed writes.
 pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
     /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];

@@ -77,7 +77,7 @@ pub(super) struct UnloggedLeaseTracker {
     /// until it is applied.
     proposed: Index,
     /// The earliest time at which the leader may propose the next log entry that expires leases.
-    /// The time is monotonic, minus the periods in which this node was stalled.
+    /// Compare it with `Replica::running_time`, a clock that stops while this node is stalled.
     expires_from: Time,
 }
 
@@ -130,9 +130,11 @@ impl UnloggedLeaseTracker {
         self.renewing.judge(replica);
     }
 
-    /// Restarts the TTL of each lease whose renewal is only waiting for log entries up to `last` to
-    /// be applied. The client sends no new renewal until it has the answer, so the lease must not
-    /// expire during that wait.
+    /// Keeps leases alive while their renewals wait for earlier log entries to be applied. The
+    /// client sends no new renewal until it has an answer, so its lease could otherwise expire.
+    ///
+    /// Restarts the TTL for each waiting renewal that arrived when the log ended at or before
+    /// `last`.
     fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
         for id in self.renewing.waiting_for(last) {
             if let Some(lease) = replica.state().leases.unlogged(id) {
@@ -149,8 +151,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Sends new lease renewals to the voters, which keep them in memory. After an election, also
-    /// continues to ask the voters, a batch of leases at a time, when each lease was last renewed.
+    /// Sends new lease renewals to the voters, which keep them in memory. A newly elected leader
+    /// also uses this to collect the voters' earlier renewal times, one batch of leases per call.
     pub(super) fn poll(&mut self, out: &mut RaftResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);
@@ -172,8 +174,8 @@ impl UnloggedLeaseTracker {
         self.recall.repeat(out);
     }
 
-    /// Removes one lease renewal, or one read of remaining TTLs, that can be answered now. Returns
-    /// its requester and its answer.
+    /// Dequeues a waiting request that can be answered now, and returns its requester and answer.
+    /// The request is either a lease renewal or a read of leases' remaining TTLs.
     pub(super) fn next_answer(
         &mut self,
         replica: &Replica,
@@ -188,8 +190,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Returns the command that ends the expired leases, if one should be proposed now.
-    /// Spec: ProposeExpiry.
+    /// Returns the command that ends the expired leases, if one should be proposed now. Spec: the
+    /// action `ProposeExpiry` in `spec/Lease.tla`.
     pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
         let now = replica.running_time();
         if !self.may_expire(now, replica.raft()) {

@@ -55,8 +55,9 @@ impl UnappliedRenewals {
             let is_due = now_ms.saturating_sub(renewal.log_ms) >= half_ms;
             let Proposal { origin, command, .. } =
                 is_due.then(|| Proposal::read(&renewal.command))??;
-            // Remove the request id and the idempotency key, or the repeated renewal would be
-            // skipped as a duplicate. Keep the user, whose permissions are checked again.
+            // This renewal is stuck in the log, so propose a copy to keep the lease alive. Remove
+            // the request id and the idempotency key, or the copy would be skipped as a duplicate.
+            // Keep the user, whose permissions are checked again.
             let command = command.encode(&Origin { tag: None, once: None, ..origin });
             has_space(&command).then(|| renewal.log_ms = now_ms).map(|()| command)
         };

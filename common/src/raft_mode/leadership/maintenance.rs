@@ -18,14 +18,16 @@ use crate::time::{Time, millis};
 /// expired leases are spaced by the same pause.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Some leases expire by the timestamps in log entries, so an idle leader must keep writing
-/// timestamps. It writes one after 1/`TICKS_TO_END` of the time until the next lease expires,
-/// clamped to this minimum and maximum.
+/// The shortest interval at which an idle leader writes a timestamp to the log, just to record that
+/// time has passed. Some leases expire by these timestamps.
 ///
 /// If all members restart, the time since the last timestamp is lost, so a lease may last up to one
-/// such gap longer. A failover loses no time, because the followers measure it.
+/// interval longer. A failover loses no time, because the followers measure it.
 const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
+/// The longest interval at which an idle leader writes the timestamps by which leases expire.
 const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
+/// An idle leader writes timestamps to the log more often as a lease nears its end. The interval is
+/// the time left divided by this number, clamped to `CLOCK_GAP_MIN` and `CLOCK_GAP_MAX`.
 const TICKS_TO_END: u32 = 100;
 
 /// While a disk is full and nothing has expired, the interval between log entries that only carry a
@@ -41,7 +43,8 @@ pub(super) struct LeaderMaintenanceTimes {
     /// which leases expire. The first tick comes soon after the election, so that leases age even
     /// if leaders keep changing.
     has_ticked: bool,
-    /// The index of the last maintenance entry. The next one waits until this one is applied.
+    /// The log index of the last entry that the leader proposed by itself, such as a compaction or
+    /// a clock tick. It proposes no other until this one is applied.
     proposed: Index,
 }
 
@@ -59,9 +62,9 @@ impl LeaderMaintenanceTimes {
         if !is_settled || replica.raft().is_transferring() {
             return None;
         }
-        // Check the other commands before a tick (an entry that only carries a timestamp), since
-        // they carry a timestamp too. With a long heartbeat interval, a tick is due at every call,
-        // so checking it first would starve them.
+        // Give a tick (an entry with only a timestamp) the lowest priority. Any other entry has a
+        // timestamp too, and so does the tick's job. With a long heartbeat interval, a tick is due
+        // at every call, and would otherwise starve the other commands.
         if let Some(floor) = due_compaction(replica) {
             return Some(Command::Asked(Request::Compact(Compact::To(floor))));
         }
@@ -111,9 +114,10 @@ impl LeaderMaintenanceTimes {
     }
 }
 
-/// The minimum pause between log entries that expire leases or other data. On a full disk the pause
-/// is longer, because each entry uses up emergency space. It is still shorter than for entries that
-/// expire nothing (`FULL_DISK_TICK`), because expiring data also frees space.
+/// The minimum pause between log entries that expire leases or other data.
+///
+/// A full disk has only a small reserve left for the log, so the pause is then longer. It stays
+/// well below `FULL_DISK_TICK`, because expiring data also frees space.
 pub(super) fn expiry_pause(replica: &Replica) -> Duration {
     if replica.raft().is_any_full(replica.now()) { FULL_DISK_TICK / 6 } else { TICK }
 }
@@ -134,9 +138,9 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
-    // The stored replies are also too large if they help to fill a quota that is 7/8 used. They are
-    // part of the self-expiring data (`passing_bytes`), of which only the excess over half the
-    // quota counts as used.
+    // Whether shrinking the stored replies would relieve a nearly full quota (over 7/8 used). The
+    // replies are part of `passing_bytes`. Those bytes are free of charge up to half the quota, so
+    // shrinking them helps only above that.
     let holds_up =
         || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
@@ -162,7 +166,8 @@ fn due_compaction(replica: &Replica) -> Option<u64> {
     let half = is_long.then(|| history.nth_from_end(history.len().div_ceil(2))).flatten();
     let by_bytes = half.map(|revision| (revision + 1).min(replica.state().revision));
     let floor = [by_count, by_bytes].into_iter().flatten().fold(by_age, u64::max);
-    // Unless space is short, compact only when more than 1/64 of the history can go.
+    // Skip a small compaction, which would remove at most 1/64 of the history. But if the history
+    // is too large or a disk is short of space (`is_long`), any amount is worth it.
     let slack = if is_long { 0 } else { history.len() as u64 / 64 };
     let has_changes = history.since(history.floor()).next().is_some();
     let is_worth_it = floor > history.floor() + slack && has_changes;

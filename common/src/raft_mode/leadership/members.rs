@@ -30,8 +30,8 @@ pub(super) enum MembershipChangePlan {
     Answer(Answered),
     /// The leader proposes this configuration, and gives the answer once that is committed.
     Configure(Configuration, Answered),
-    /// The leader first appends an empty *trial* entry, to test whether a majority of this
-    /// configuration's voters stores it. Then it plans the request again.
+    /// The leader must first test this proposed configuration. It appends an empty log entry, which
+    /// a majority of the new voters must store. Then it validates the membership change again.
     Try(Configuration),
     /// The leader transfers leadership to this member; with `None`, to any suitable voter.
     Transfer(Option<NodeId>),
@@ -134,8 +134,9 @@ fn change_member(
         return Ok(MembershipChangePlan::Try(next));
     }
     if node == replica.config().node {
-        // A leader does not remove itself. It transfers leadership first, and the new leader gets
-        // the request (M5).
+        // A leader does not remove itself, because that would leave the cluster leaderless (pitfall
+        // M5 in `spec/PROPERTIES.md`). It transfers leadership, and the new leader gets the
+        // request.
         return Ok(MembershipChangePlan::Leave);
     }
     Ok(MembershipChangePlan::Configure(
@@ -215,7 +216,7 @@ fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failur
 }
 
 /// Fails if the member `node` is connected, but stalled or still catching up with the log. `role`
-/// is what it was to become, for the error message.
+/// names the member's intended role in the error message: "a voter" or "the leader".
 fn check_progress(
     replica: &Replica,
     node: NodeId,
@@ -249,9 +250,9 @@ pub(super) fn voter_obstacle(
     if progress == MemberProgress::Stalled {
         Some("is stalled")
     } else if !raft.can_store(voter) && raft.check_disks(now).is_ok() {
-        // A full disk counts against a voter only while the leader and a majority still have space.
-        // Once they don't, it must not block a membership change, because removing a member may be
-        // the fix.
+        // Report this voter's full disk only if the cluster as a whole can still write. Suppose the
+        // leader or a majority is out of space. Removing a member may then be the fix, so full
+        // disks must not block membership changes.
         Some("has a full disk")
     } else if trial.is_none_or(|entry| raft.has_stored(voter, entry)) {
         None

@@ -50,8 +50,9 @@ impl PendingVoterChanges {
         self.waiting.push(trial);
     }
 
-    /// Removes and returns a waiting change of the voters whose test has ended: a majority of the
-    /// new voters has stored the empty test entry, or the time for that is up.
+    /// Removes and returns a membership change that has finished its trial, if there is one. In the
+    /// trial, the leader appends an empty log entry. The trial ends when a majority of the new
+    /// voters has stored that entry, or on a timeout.
     pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<PendingVoterChange> {
         self.first_ended(now, raft).map(|at| self.waiting.remove(at))
     }

@@ -29,11 +29,11 @@ const SORTED_MAX: usize = 4;
 /// Invariant: both queues are ordered by the time of last use, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PaginationCache {
-    /// The paginated lists whose next page is expected, as
-    /// `(last use, (revision, last page was empty))`.
+    /// The paginated lists whose next page is expected. Each has the time of its last use, its
+    /// revision, and whether its last page was empty.
     ///
-    /// A request for a later page is normally recognized by its start key. After an empty page
-    /// there is no such key, so the flag is needed to recognize the request.
+    /// A request counts as a next page if it has that revision and a start key. An empty page gives
+    /// the client no start key, so any scan at that revision counts then.
     revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<CachedSortedScan>)>,
 }
@@ -44,8 +44,9 @@ impl PaginationCache {
         self.revisions.push_back((now, rest));
     }
 
-    /// Records the revision of each truncated scan in a transaction's `results`, so that the client
-    /// can still read the next page at that revision.
+    /// Records the revision of each truncated scan in a transaction's `results`. That keeps the
+    /// revision readable for a while after a compaction, so that the client can fetch the next
+    /// page.
     pub(super) fn expect_rests(&mut self, now: Time, results: &[StepDone]) {
         for result in results {
             match result {

@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = 4_096;
 /// 1. A position in the Raft log.
 /// 2. A position in causal mode's log. Each record advances at least one of the two positions, so
 ///    no two records are equal.
-/// 3. `Some(index)` if the record stands for a complete copy of the Raft log after `index`.
+/// 3. `Some(index)` if the test pretends that the record holds all Raft entries after `index`.
 /// 4. The payload.
 type WalTestRecord = (u64, u64, Option<u64>, Vec<u8>);
 
@@ -37,8 +37,8 @@ enum WalCrashTestStep {
 enum ProtocolsInWalCommit {
     One(Kind),
     Both,
-    /// The record rewrites the whole Raft log since the last snapshot. It also has one entry of
-    /// causal mode.
+    /// The generated WAL record holds a fresh copy of all Raft entries since the last snapshot. It
+    /// also advances causal mode's position by one, so that it differs from all earlier records.
     Anew,
 }
 

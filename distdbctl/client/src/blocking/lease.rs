@@ -130,7 +130,7 @@ impl LockGuard {
 struct RevokeLeaseOnDrop {
     id: LeaseId,
     ttl: Duration,
-    /// The link for the revocation request; `None` once the revocation has been attempted.
+    /// The connection to the node, used to revoke the lease. `None` once that has been attempted.
     link: Option<UnixSocketNodeLink>,
 }
 

@@ -38,7 +38,7 @@ impl Clock {
 /// The deadline of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deadline {
-    /// When the node should have answered.
+    /// The deadline for the node to answer the request. The client itself waits slightly longer.
     pub node: Instant,
 }
 
@@ -57,7 +57,7 @@ impl Deadline {
         self.node + GRACE
     }
 
-    /// Returns the time until the node's deadline, or zero if that has passed.
+    /// Returns how much time the node has left to answer the request, or zero if the time is up.
     pub fn remaining(self) -> Duration {
         self.node.saturating_duration_since(Instant::now())
     }

@@ -42,12 +42,12 @@ impl LeaseAgeRecovery {
         !self.is_complete && now < self.awaited_until
     }
 
-    /// Whether a new leader can go on to ask the voters when the next batch of leases was last
-    /// renewed.
+    /// Whether a new leader is ready to request the next batch of lease renewal times from the
+    /// voters.
     ///
     /// A majority must have answered for the previous batch. The leader must also have applied all
-    /// entries of earlier terms and the latest membership change. It counts as one of the voters,
-    /// and applying those entries can still change its own record of the renewals.
+    /// entries of earlier terms, and the latest membership change. Its own renewal times count
+    /// towards the majority, and those entries could still change them.
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
@@ -57,8 +57,11 @@ impl LeaseAgeRecovery {
             && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))
     }
 
-    /// Once a majority has reported the renewal times of the current batch of leases, sets the
-    /// deadlines of these leases, and asks the voters about the next batch.
+    /// Takes the next step in rebuilding the lease deadlines after an election.
+    ///
+    /// Renewals are kept only in the voters' memory, so a new leader must collect them, in batches
+    /// of leases. Once a majority has answered for a batch, this sets those leases' deadlines and
+    /// requests the next batch.
     pub(super) fn advance(
         &mut self,
         deadlines: &mut LeaseDeadlines,
@@ -73,8 +76,8 @@ impl LeaseAgeRecovery {
             for (lease, age_ms) in poll.leases().iter().zip(ages_ms) {
                 self.conclude(*lease, Duration::from_millis(age_ms), deadlines, replica);
             }
-            // A batch of leases that is not full is the last one. Leases that are granted later get
-            // their deadline when the grant is applied.
+            // A batch that is not full means that all existing leases are covered. Leases granted
+            // from now on need no poll, because applying a grant sets the deadline.
             self.is_complete = poll.leases().len() < POLLED_LEASES_MAX;
         }
         let next = replica.state().leases.unlogged_after(self.cursor).take(POLLED_LEASES_MAX);
@@ -105,9 +108,9 @@ impl LeaseAgeRecovery {
         }
     }
 
-    /// Sets the deadline of the lease `id` at a new leader: the TTL, counted from the latest
-    /// renewal that this node or a voter knows of. `age` is the time since the latest renewal that
-    /// a voter has reported.
+    /// Sets the deadline of the lease `id` after an election, to one TTL after its latest renewal.
+    /// `age` is how long ago the other voters last saw it renewed. This node's own record is used
+    /// if it is more recent.
     ///
     /// Does nothing if this leader has already set a deadline, since that is newer than any renewal
     /// under a former leader.

@@ -21,27 +21,31 @@ use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
 /// The most lease renewals that may wait in the leader's memory. Further renewals take the slower
-/// path through the Raft log, which has its own limits. The number is more than the clients of
-/// three nodes can have pending.
+/// path through the Raft log, which has its own limits. A node allows about 20,000 pending
+/// requests, so a three-node cluster stays below this number.
 const WAITING_MAX: usize = 65_536;
 
-/// The lease renewals that the leader has received but not yet answered, in order of arrival. They
-/// bypass the Raft log. A renewal is answered once both of these have happened, in either order:
-/// - The log entries that preceded it are applied, which shows whether it succeeds. It then moves
-///   from `unjudged` to `judged`.
-/// - A majority of the voters has acknowledged it. It is in `unpolled` until it is sent to them,
-///   then in `polls`, and is finally counted in `remembered`.
+/// The lease renewals that the leader has not yet answered, in order of arrival. They bypass the
+/// Raft log.
 ///
-/// Invariant: `judged` and `unjudged` together track the same renewals, in the same order, as
-/// `remembered`, `polls` and `unpolled`.
+/// A renewal is answered after two independent steps:
+/// - The log entries that preceded it are applied, which shows whether it succeeds.
+/// - A majority of the voters acknowledges it.
+///
+/// Invariant: the fields that track the first step cover the same renewals, in the same order, as
+/// those that track the second.
 #[derive(Debug, Default)]
 pub(super) struct PendingLeaseRenewals {
+    /// The renewals whose preceding log entries are applied, each with its answer.
     judged: VecDeque<(LeaderRequestOrigin, Answered)>,
+    /// The renewals that still wait for preceding log entries to be applied.
     unjudged: VecDeque<PendingLeaseRenewal>,
     /// How many of the waiting lease renewals, counted from the oldest, a majority of the voters
     /// has acknowledged.
     remembered: usize,
+    /// The batches of renewals that were sent to the voters, and await a majority.
     polls: VecDeque<OpenLeasePoll>,
+    /// The leases whose renewals have not been sent to the voters yet.
     unpolled: Vec<LeaseId>,
 }
 
@@ -70,8 +74,9 @@ impl PendingLeaseRenewals {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        // Renewals may bypass the log only from cluster version 3 on. `has_unlogged` alone does not
-        // imply that version: an earlier release may have restored such leases from a backup.
+        // Check the version even if the state has leases that are renewed only in memory
+        // (`has_unlogged`). Bypassing the log needs cluster version 3, but an earlier release may
+        // have restored those leases from a backup.
         let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
         if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
             return None;
@@ -81,9 +86,9 @@ impl PendingLeaseRenewals {
         let etcd_user = command.etcd_user().cloned();
         let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
-        // Bypass the log only if the renewal has no idempotency key (`once`), because only a log
-        // entry can record that key. A request id is no obstacle: it merely detects retries, and
-        // renewing twice is harmless.
+        // A renewal with an idempotency key (`once`) must go through the log, because the key has
+        // to be stored in the replicated state. A request id need not be stored: it only prevents a
+        // retry from running twice, which is harmless for a renewal.
         let ttl_ms = state.renewable(&origin, lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
         self.unjudged.push_back(PendingLeaseRenewal { requester, origin, etcd_user, lease, after });
@@ -92,8 +97,8 @@ impl PendingLeaseRenewals {
         Some((lease, Duration::from_millis(ttl_ms)))
     }
 
-    /// The leases whose queued renewals wait for no log entry beyond the index `last`. Each renewal
-    /// waits until the entries that preceded it are applied.
+    /// Returns the leases of the renewals that are still waiting for earlier log entries to be
+    /// applied. Includes only the renewals that arrived when the log ended at or before `last`.
     pub(super) fn waiting_for(&self, last: Index) -> impl Iterator<Item = LeaseId> {
         self.unjudged
             .iter()
@@ -132,8 +137,7 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Sends the lease renewals that have arrived since the last call to the voters, which keep
-    /// them in memory.
+    /// Sends all unsent lease renewals to the voters, which keep them in memory.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut RaftResponder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(
@@ -157,8 +161,9 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Removes the oldest lease renewal and returns its answer, if a majority of the voters has
-    /// acknowledged it and its outcome is decided. Spec: Confirm.
+    /// Dequeues the oldest lease renewal and returns its answer, if it is ready. It is ready once a
+    /// majority of the voters has acknowledged it, and the log entries that preceded it are
+    /// applied. Spec: the action `Confirm` in `spec/Lease.tla`.
     pub(super) fn next_confirmed(
         &mut self,
         raft: &Raft,

@@ -35,9 +35,9 @@ impl OpenLeasePoll {
         let message = LeasePoll { term: Term(raft.term()), number: *last, question, leases };
         let answered = BTreeSet::from([out.replica().config().node]);
         let poll = Self { message, answered, begun_at: now, sent_at: now };
-        // Skip the voters that have been silent for an election timeout, so that messages don't
-        // pile up on their connections. A newly elected leader may not have heard from its voters
-        // yet, so it sends to all of them.
+        // Send the poll only to the voters that were heard within an election timeout, so that
+        // messages don't pile up on dead connections. Just after an election, silence means nothing
+        // yet, so send it to all voters.
         poll.send(|voter| raft.is_heard(now, voter) || raft.is_yet_to_hear(now), out);
         poll
     }
