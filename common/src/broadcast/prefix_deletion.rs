@@ -22,9 +22,8 @@ pub(super) struct BroadcastPrefixDeletions {
 
 #[derive(Debug)]
 struct BroadcastPrefixDeletion {
-    /// The client request to answer when the prefix is deleted. `None` if the node runs an earlier
-    /// deletion again, because a repair may have brought back keys that it wrote before its restart
-    /// (rule 3 of the module `restart`).
+    /// The client request to answer when the prefix is deleted. `None` if no client is waiting,
+    /// because this node is repeating an earlier deletion (see `repeat_prefix_deletions`).
     request: Option<RequestId>,
     prefix: String,
     /// The Lamport clock when this prefix deletion was queued. A client's deletion spares keys with
@@ -56,10 +55,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Runs clients' earlier prefix deletions again, after a repair has fetched keys from a peer.
+    /// Deletes again the prefixes that clients have deleted since this node restarted.
     ///
-    /// A restarted node starts without its old keys, so a prefix deletion can miss them. The repair
-    /// may have brought them back (rule 3 of the module `restart`).
+    /// Suppose a client deletes a prefix while the restarted node still lacks its old keys. The
+    /// deletion misses those keys, and a repair later fetches them from a peer. So this is called
+    /// after a repair. The docs of the module `restart` call this rule 3.
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {

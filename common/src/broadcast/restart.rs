@@ -33,11 +33,12 @@ use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
 use crate::time::{Time, micros};
 
-/// The most tombstones that a restarted node creates for keys that it does not have. A disconnected
-/// member may still hold such a key, and without a tombstone would bring it back after a client has
-/// deleted it (rule 2 in the module docs).
+/// The most tombstones that a restarted node writes when clients delete keys that it does not have.
 ///
-/// The limit bounds memory: tombstones can't be dropped while a member is away, and the clients of
+/// A restart loses the node's keys, but a disconnected member may still hold them. Without a
+/// tombstone, that member would later bring a deleted key back. The module docs call this rule 2.
+///
+/// The limit bounds memory. Tombstones can't be dropped while a member is away, and the clients of
 /// a cache may delete missing keys all the time.
 const BLIND_DELETIONS_MAX: u32 = 10_000;
 
@@ -65,18 +66,22 @@ impl RestartGuard {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Whether to write a tombstone when a client deletes a key that this node does not have. That
-    /// is needed after a restart, while a disconnected member may still hold the key. Returns
-    /// `true` at most [`BLIND_DELETIONS_MAX`] times.
+    /// Whether to write a tombstone when a client deletes a key that this node does not have.
+    ///
+    /// This node may have lost the key in a restart, while a disconnected member still holds it.
+    /// Without a tombstone, that member would bring the key back. Returns `true` at most
+    /// [`BLIND_DELETIONS_MAX`] times.
     pub(super) fn take_blind_deletion(&mut self) -> bool {
         let is_allowed = self.blind_deletions_left > 0;
         self.blind_deletions_left -= u32::from(is_allowed);
         is_allowed
     }
 
-    /// Remembers that a client has deleted `prefix`, if this node may still lack keys from before
-    /// its restart. When a repair brings such keys back, they are deleted too (rule 3 in the module
-    /// docs).
+    /// Remembers that a client has deleted `prefix`, so that the deletion can be repeated later.
+    ///
+    /// This is done only while the node may lack keys that it lost in a restart. The deletion
+    /// misses such keys, and a repair may later fetch them from a peer. The module docs call this
+    /// rule 3.
     pub(super) fn on_prefix_deletion(&mut self, prefix: &str) {
         if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
             self.deleted_prefixes.insert(prefix.to_owned());
@@ -105,9 +110,13 @@ impl BroadcastReplica {
         self.restart.blind_deletions_left = if may_lack_own_keys { BLIND_DELETIONS_MAX } else { 0 };
     }
 
-    /// Once after a restart with a member absent, raises the Lamport clock to a value derived from
-    /// the wall clock. New writes then win over the older ones that the absent member may hold
-    /// (rule 1 in the module docs). Called before each write. Spec: TRaiseClock.
+    /// Raises the Lamport clock to a value derived from the wall clock, at most once after a
+    /// restart. Called before each write.
+    ///
+    /// A restart loses the Lamport clock. If a member is absent then, it may hold old writes with
+    /// higher clocks, which would win over new writes.
+    ///
+    /// This is rule 1 in the module docs, and `TRaiseClock` in `spec/TraceDistributedDb.tla`.
     pub(super) fn raise_clock_after_restart(&mut self, now: Time, effects: &mut Effects) {
         if !self.restart.must_raise_clock {
             return;
@@ -126,15 +135,17 @@ impl BroadcastReplica {
         }
     }
 
-    /// Stops guarding against deleted keys coming back after this node's restart, once all members
-    /// report the same store hash as this node. No member then holds an old key that this node
-    /// lacks (rules 2 and 3 in the module docs).
+    /// Ends the special handling of deletions after a restart, once all members have equal stores.
+    ///
+    /// A restarted node writes tombstones for keys that it lacks, and repeats prefix deletions
+    /// (rules 2 and 3 above). That keeps other members from bringing deleted keys back. With equal
+    /// stores, no member has a key that this node lacks.
     pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        // Don't forget the deleted prefixes during a repair, even if all stores are equal. They may
-        // be equal only because the repair has just fetched old keys under those prefixes. Those
-        // keys must be deleted again when the repair ends.
+        // Wait until no repair is running. A repair copies a peer's keys, including old ones under
+        // a prefix that a client has deleted here. The stores can then be equal, but the prefix
+        // must still be deleted again when the repair ends.
         if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();

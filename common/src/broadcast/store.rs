@@ -172,9 +172,11 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
-    /// Whether no write has been lost since the clone `earlier` was taken, as an incremental backup
-    /// requires. Overwriting a key or garbage-collecting a deleted one is not a loss. Clearing the
-    /// store to restart the initial sync can be.
+    /// Whether this store still reflects every write in `earlier`, an older clone of it. An
+    /// incremental backup requires that.
+    ///
+    /// A key may have been overwritten, or its tombstone garbage-collected. The result can be
+    /// `false` if the node has cleared its store to restart its initial sync.
     pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
         self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
             (Some(now), Some(then)) => now.version > then.version,

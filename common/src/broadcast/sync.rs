@@ -25,11 +25,12 @@ pub(super) const TRIES_MAX: u32 = 5;
 /// this limit while the peer's writes keep arriving, because the chunk may be queued behind them.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
 
-/// How many times a node asks again for a peer's keys if that peer still lacks writes that this
-/// node can't get directly from their writer. After that, the node accepts the keys as they are.
+/// How many times this node asks a peer again for its keys, if the peer's copy is not up to date.
+/// After that, this node accepts the copy as it is.
 ///
-/// The attempts are one heartbeat apart. The peer stays connected to the writer, so a write that
-/// has not reached it by the last attempt never will.
+/// The peer may lack a third node's writes that this node can't get directly. The attempts are one
+/// heartbeat apart, which gives writes in transit time to reach the peer. A write that is still
+/// missing at the last attempt is taken as lost.
 const BEHIND_MAX: u32 = 10;
 
 /// This node's progress in fetching keys from its peers: the initial sync at its start, and later
@@ -73,22 +74,22 @@ pub(super) struct BroadcastStateTransfer {
     pub(super) tries: u32,
     /// When the awaited chunk was last requested.
     requested_at: Time,
-    /// The timeout for a requested chunk of keys, after which this node repeats the request or
-    /// polls the peer.
+    /// How long to wait for a requested chunk of keys. After that, a full sync repeats the request.
+    /// An incremental repair first asks the peer whether the request is still queued.
     pub(super) wait: Duration,
-    /// The sequence number of the sending peer's latest write, as received when this node began to
-    /// wait for a chunk. If the number has grown when the wait times out, the link is slow rather
-    /// than dead.
+    /// The sequence number of the last write received from the peer when this node began to wait
+    /// for a chunk. If newer writes have arrived when the wait times out, the link still works and
+    /// is only slow.
     pub(super) donor_writes: u64,
     /// How many times this transfer was restarted because the sending peer still lacked writes that
     /// this node needs. See [`BEHIND_MAX`].
     behind: u32,
-    /// Set if, when the transfer began, the sending peer had reported that its own keys may be
-    /// incomplete.
+    /// Set if the peer that is being copied may itself lack keys, as it had reported when the
+    /// transfer began. A starting node inherits this flag along with the peer's keys.
     doubt: Option<Doubt>,
-    /// For each writing node, the sequence number that its writes had reached here when this
-    /// transfer began. A starting node clears its store at that point, so the transfer must supply
-    /// those writes again.
+    /// For each peer, the sequence number of the last write received from it before this transfer.
+    /// A starting node clears its store for the transfer, so the transfer must supply those writes
+    /// again.
     before: BTreeMap<NodeId, Heard>,
     /// For each connected peer, the sequence number of its last write before it connected to this
     /// node. The transfer must supply the writes up to that number; later ones arrive directly.
@@ -128,11 +129,13 @@ impl BroadcastStateTransfer {
         RepairChunkId { session: self.number, chunk: self.chunk }
     }
 
-    /// Whether the peer that sent the `first` chunk of a sync is up to date enough to copy from. It
-    /// must have all writes that this node won't get directly from their writers:
+    /// Whether a peer is up to date enough to copy keys from, judging by the `first` chunk that it
+    /// sent.
     ///
-    /// - the writes made before this node connected to their writer, and
-    /// - the writes that this node discarded when it cleared its store for the sync.
+    /// Nodes broadcast each write only once. So the peer's copy must include:
+    ///
+    /// - the writes that each node made before it connected to this node, and
+    /// - the writes that this node had received, but discarded when the sync began.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
         let covers = |(peer, subscribed): (&NodeId, &Heard)| {
             let dropped = self.before.get(peer);
@@ -165,11 +168,12 @@ impl BroadcastReplica {
         self.begin_donor_wait(now);
     }
 
-    /// Starts the timeout for which a starting node waits for a ready peer to copy the keys from.
-    /// When it expires, the node may begin to serve with an empty store.
+    /// Starts the timer that limits how long a starting node waits for a ready peer. When it
+    /// expires, the node may begin to serve with an empty store instead of a peer's keys.
     ///
-    /// The timeout is restarted when a ready peer disconnects. Otherwise it could expire during a
-    /// long sync, and a brief disconnection would then make the node give up.
+    /// The timer is restarted when a ready peer disconnects. Suppose a long sync outlasts the
+    /// timer, and the peer then disconnects briefly. Without the restart, the node would give up at
+    /// once.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
         self.timers.set(BroadcastTimer::DonorWait, self.sync.donor_deadline);
@@ -244,8 +248,8 @@ impl BroadcastReplica {
 
     pub(super) fn begin_session(&mut self, now: Time, donor: NodeId, effects: &mut Effects) {
         if !self.ready {
-            // A starting node copies the peer's keys into an empty store. The writes discarded here
-            // are noted in `before` below, to check that the peer's copy includes them.
+            // A starting node discards the writes that it has received so far, and copies all keys
+            // from the peer. It later checks that the peer's copy includes the discarded writes.
             self.store.clear();
         }
         self.rounds.abandon();
@@ -276,9 +280,9 @@ impl BroadcastReplica {
     pub(super) fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         if session.chunk == 0 {
-            // Each request for the first chunk gets a new session number, so that late answers to
-            // earlier attempts are ignored. Such an answer may lack writes of peers that have
-            // connected since that attempt.
+            // Use a new session number for each request of the first chunk, so that late answers to
+            // earlier attempts are ignored. Suppose another peer has connected since such an
+            // attempt. It won't send us its earlier writes, and the old answer may lack them too.
             self.sync.sessions += 1;
             session.number = self.sync.sessions;
             session.subscribed = self.links.subscribed();
@@ -316,8 +320,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Handles a chunk of a full sync, in which a peer sends all its keys: merges the entries, and
-    /// requests the next chunk, if any. Spec: MergeChunk.
+    /// Handles a chunk of a full sync, in which a peer sends all its keys. Merges the entries, and
+    /// requests the next chunk, if any.
+    ///
+    /// The TLA+ model of this step is `MergeChunk` in `spec/DistributedDb.tla`.
     pub(super) fn on_sync_chunk(
         &mut self,
         now: Time,
@@ -471,8 +477,8 @@ impl BroadcastReplica {
 
     /// Abandons the transfer of keys from the current peer, and moves on to the next peer.
     ///
-    /// A starting node also clears its store. The partial copy may have keys that no other node
-    /// has, and keeping them would make this node diverge.
+    /// A starting node also discards the keys copied so far. The failed peer may have been the only
+    /// one to have some of them. Keeping those would make this node differ from the other members.
     pub(super) fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = self.end_session(now, effects) else { return };
         if self.config.is_traced {

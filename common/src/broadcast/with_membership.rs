@@ -59,7 +59,7 @@ impl ReplicaWithMembership<'_> {
                 self.replica.await_chunk_from(now, from);
             }
             Input::Request { id, call } => self.on_request(now, id, call.request, effects),
-            // The enclosing `Node` handles clients' connections.
+            // A client has given up on its request. The enclosing `Node` cleans up after that.
             Input::Abandoned(_) => {}
             Input::Durable(_) => self.membership.on_durable(),
             Input::Disk(free_space) => self.replica.disk_full = free_space != FreeSpace::Free,

@@ -56,7 +56,9 @@ impl BroadcastReplica {
     }
 
     /// Stores a write of this node, sends it to every connected peer, and returns its clock. A
-    /// `value` of `None` deletes the key. Spec: Write.
+    /// `value` of `None` deletes the key.
+    ///
+    /// The TLA+ model of this step is `Write` in `spec/DistributedDb.tla`.
     pub(super) fn write(
         &mut self,
         now: Time,
@@ -82,8 +84,10 @@ impl BroadcastReplica {
         clock
     }
 
-    /// Merges a write that the peer `from` has made. The write is not relayed, because its writer
-    /// sends it to all peers. Spec: Deliver.
+    /// Merges a write that the peer `from` has made. The write is not relayed, because that peer
+    /// sends it to all nodes itself.
+    ///
+    /// The TLA+ model of this step is `Deliver` in `spec/DistributedDb.tla`.
     pub(super) fn deliver(
         &mut self,
         now: Time,

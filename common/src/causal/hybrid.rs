@@ -77,11 +77,11 @@ impl Timestamp {
     }
 }
 
-/// A hybrid logical clock, which gives writes timestamps that stay close to the wall clock. Until
-/// [`Self::set_wall`] is called, the wall clock counts from 1970.
+/// A hybrid logical clock, which gives writes timestamps that stay close to the wall clock. Call
+/// [`Self::set_wall`] first: until then, it assumes that the year is 1970.
 ///
-/// Invariant: `latest` is in the valid range ([`Timestamp::is_plausible`]), provided that the value
-/// passed to [`Self::restore`] was.
+/// Invariant: `latest` is in the valid range ([`Timestamp::is_plausible`]). The caller must not
+/// pass a timestamp outside that range to [`Self::restore`].
 #[derive(Debug, Clone, Default)]
 pub struct HybridClock {
     /// The latest timestamp that was issued or seen.
@@ -106,17 +106,19 @@ impl HybridClock {
         self.wall_ms.saturating_add(passed).min(WALL_MS_MAX)
     }
 
-    /// Issues the timestamp for a new write. It is always later than `held`, the latest timestamp
-    /// among the key's current versions.
+    /// Issues the timestamp for a new write: the wall clock's time, or later if needed to keep
+    /// timestamps increasing.
     ///
-    /// Normally the result is also later than all timestamps issued or seen, and not before the
-    /// wall clock. If the wall clock runs ahead of the peers' clocks, it is capped at [`limit_ms`].
+    /// The result is always later than `held`, the timestamp of the key's newest version.
+    /// `limit_ms` is the latest wall clock time that is credible, given the peers' clocks (see
+    /// [`limit_ms`]). If this node's wall clock is later, `limit_ms` is used instead.
     ///
-    /// This clock can go back in one case. If its latest timestamp is far ahead of both the wall
-    /// clock and `limit_ms`, that timestamp came from a wrong clock, and is forgotten.
+    /// This clock goes back only to recover from a wall clock that was far ahead.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
         let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);
+        // A timestamp far ahead of both the wall clock and `limit_ms` came from a wrong clock, so
+        // forget it.
         if reference_ms >= WALL_MS_MIN && self.latest.unix_ms() > reference_ms + SKEW_MS_MAX {
             self.latest = Timestamp::default();
         }

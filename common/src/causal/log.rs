@@ -29,8 +29,8 @@ struct RecentWritesOfWriter {
     /// The counter of the last write that was dropped from the log. The first entry of `writes` has
     /// the counter `base + 1`.
     base: u64,
-    /// The writes in order, each with the running total of this writer's bytes up to and including
-    /// it.
+    /// The writes, oldest first. Each is paired with a running total: the size in bytes of this
+    /// write and all earlier ones.
     writes: VecDeque<(u64, Arc<Write>)>,
     dropped_bytes: u64,
 }
@@ -41,8 +41,9 @@ impl Log {
         Self { writers: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Rebuilds the log of a node whose vector clock is `clock`. `writes` are the last writes of
-    /// each writer, in any order.
+    /// Rebuilds the log of a node whose vector clock is `clock`. For each writing node, `writes`
+    /// must hold a gapless run of its writes that ends at `clock`, or none. They may be in any
+    /// order.
     pub fn of(clock: &VectorClock, mut writes: Vec<Arc<Write>>, bytes_max: usize) -> Self {
         let mut log = Self::new(bytes_max);
         writes.sort_unstable_by_key(|write| write.dot);

@@ -18,7 +18,7 @@ use crate::key::Key;
 /// rather than change a struct. `tests/wire_causal.rs` checks the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Writes of one writer, in order. The sender is their writer, or relays them.
+    /// A batch of writes, in order, all made by the same node. Another node may relay them.
     Writes {
         writes: Vec<Arc<Write>>,
         /// Whether the receiver must acknowledge these writes at once, because a client is waiting
@@ -62,7 +62,8 @@ pub enum Message {
     SyncLeaves {
         /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
-        /// Each requested branch with its leaf hashes. An empty branch has an empty list.
+        /// For each hash tree branch that the `SyncBranches` message asked for: its index and its
+        /// leaf hashes. An empty branch has an empty list.
         leaves: Vec<(u8, Vec<u64>)>,
     },
     /// Requests the next chunk of a state transfer: versions of the keys in the hash tree buckets
@@ -118,7 +119,7 @@ pub struct Beat {
     pub disk_full: bool,
 }
 
-/// One part of a state transfer: consecutive versions of the node that sends its state.
+/// One part of a state transfer: the next range of the sender's keys, with their versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
     /// The `session` of the `SyncAsk` that began the transfer.

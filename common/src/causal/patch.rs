@@ -20,7 +20,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Returns the position of this version of `key`.
+    /// Returns a cursor that points at the given `version` of `key`.
     pub fn of(key: &Key, version: &Version) -> Self {
         Self { key: key.clone(), dot: version.dot }
     }
@@ -34,7 +34,7 @@ impl Cursor {
 /// The versions to remove from a store and to add to it. Both lists are sorted by key and dot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {
-    /// The versions to remove.
+    /// The versions to remove from the store, each identified by its key and the id of its write.
     pub gone: Vec<(Key, Dot)>,
     /// The versions to add.
     pub added: Vec<(Key, Version)>,

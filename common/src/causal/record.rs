@@ -15,8 +15,9 @@ pub struct Record {
     /// The WAL position of this record's last change. A node numbers its changes consecutively
     /// from 1. The record is obsolete once a snapshot covers this position.
     pub position: u64,
-    /// The record's timestamp in milliseconds, on a clock that stops while the node is down. It is
-    /// used to expire the request results that are stored to recognise retries.
+    /// The record's timestamp in milliseconds, on a clock that stops while the node is down. The
+    /// node remembers the results of requests so that it can recognise retries. This clock decides
+    /// when they expire.
     pub log_ms: u64,
     pub steps: Vec<Step>,
 }
@@ -24,7 +25,7 @@ pub struct Record {
 /// One change of the persistent state. This is a stored format, so add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// A write was applied.
+    /// Applies a write, made by this node or by a peer, to this node's store.
     Apply(Arc<Write>),
     /// A state transfer from a peer begins. This node makes a working copy of its keys, into which
     /// the peer's versions will be merged.

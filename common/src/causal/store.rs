@@ -159,7 +159,7 @@ impl Store {
         })
     }
 
-    /// The first key from `start` on whose versions do not all have the same value.
+    /// Finds the next key that has conflicting values. The search begins at `start`.
     pub fn next_differing(&self, start: Bound<&str>) -> Option<&Key> {
         self.differing.range::<_, str>((start, Bound::Unbounded)).next()
     }

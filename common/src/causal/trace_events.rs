@@ -24,8 +24,8 @@ pub(super) struct TracedChanges {
     has_members: bool,
     /// The keys that may have changed since the node's state was last written to the trace.
     changed: BTreeSet<Key>,
-    /// Whether the next state in the trace must list all keys rather than only `changed`, as after
-    /// a state transfer.
+    /// Whether the next state in the trace must list all keys, not just those in `changed`. A state
+    /// transfer sets this, for example.
     is_all_changed: bool,
     /// The changes in the last WAL record that recovery has replayed, to report in the trace's
     /// `Recover` event.
@@ -39,8 +39,9 @@ impl TracedChanges {
         self.last.clear();
     }
 
-    /// Remembers a change that recovery has replayed from the WAL, to report it in the trace. If a
-    /// state transfer is being replayed, `staged` holds its merged keys after this change.
+    /// Remembers a change that recovery has replayed from the WAL, to report it in the trace.
+    /// During the replay of a state transfer, `staged` is the transfer's working copy of the keys,
+    /// with `step` already applied.
     pub(super) fn note_redone(&mut self, step: &Step, staged: Option<&Store>) {
         self.last.push(redone(step, staged));
     }
@@ -128,8 +129,9 @@ impl Causal {
         }
     }
 
-    /// Emits the trace event that `detail` builds, if writes have been dropped from the log of
-    /// recent writes. To get `before`, call [`Self::log_bases_if_traced`] before changing the log.
+    /// Emits the trace event that `detail` builds, if the log of recent writes has dropped any
+    /// writes. `before` says where the log began before the change. Get it from
+    /// [`Self::log_bases_if_traced`].
     pub(super) fn trace_log(
         &mut self,
         before: Option<Vec<Dot>>,
@@ -143,8 +145,9 @@ impl Causal {
         }
     }
 
-    /// Emits a trace event for a reply that is sent without waiting for the pending fsync. `detail`
-    /// builds the event from the vector clock of the writes that are already on disk.
+    /// Emits a trace event for a reply to a client that depends only on writes that are already on
+    /// disk. Such a reply need not wait for the pending fsync. `detail` builds the event from the
+    /// vector clock of the writes on disk.
     pub(super) fn trace_durable(
         &mut self,
         detail: fn(VectorClock) -> CausalDetail,

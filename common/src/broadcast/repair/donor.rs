@@ -67,9 +67,9 @@ impl BroadcastReplica {
 
     /// Answers the next queued repair request, if any, with a chunk of hashes or entries.
     ///
-    /// The chunk must be read from the current store, because a snapshot could bring a deleted key
-    /// back. The snapshot would still hold the old value, while this node's heartbeats report the
-    /// deletion and so allow the peers to drop the tombstone.
+    /// The chunk must be read from the current store, not from a snapshot. Suppose a key is deleted
+    /// after the snapshot is taken. This node's heartbeats report the deletion, so the peers drop
+    /// the key's tombstone. A chunk from the snapshot would then bring the deleted key back.
     fn begin_next_turn(&mut self, now: Time, effects: &mut Effects) {
         let Some(turn) = self.turns.take_next() else { return };
         let content = match &turn.query {
@@ -114,11 +114,11 @@ fn nonzero_hashes(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
     (0..=u8::MAX).zip(hashes.iter().copied()).filter(|(_, hash)| *hash != 0)
 }
 
-/// Builds a repair chunk with the leaf hashes of the hash tree's `branches`. Stops adding branches
-/// once the chunk has [`CHUNK_BYTES_MIN`] bytes.
+/// Builds a repair chunk with the leaf hashes of the hash tree's `branches`.
 ///
-/// A small chunk also keeps the peer's next request small, because that request lists the chunk's
-/// leaves that differ. Requests have no other bandwidth limit.
+/// The chunk is deliberately small: it ends once it reaches the smallest chunk size,
+/// [`CHUNK_BYTES_MIN`]. The peer's next request lists each of these leaves that differs, and
+/// nothing else limits that request's bandwidth.
 fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
     let mut hashes = Vec::new();
     let mut through = 0;

@@ -30,16 +30,18 @@ pub enum RepairMessage {
     /// Tells the peer that the sender is still waiting for this repair chunk. The peer answers with
     /// a `Status`.
     Poll(RepairChunkId),
-    /// Answers a `Poll`, in which a node asks about a late repair chunk. A chunk that was already
-    /// sent arrives before this answer, unless it was lost. So the polling node can detect the
-    /// loss.
+    /// Answers a `Poll`, which asks why a requested repair chunk has not arrived yet.
+    ///
+    /// Messages arrive in order. So if the chunk was sent and is still missing when this answer
+    /// arrives, it was lost.
     Status {
         id: RepairChunkId,
         /// Whether the polled repair request is still waiting in the sender's queue. If not, the
         /// sender has already answered the request, or never received it.
         is_queued: bool,
     },
-    /// Ends the repair `session`: the sender needs no more chunks from the receiver.
+    /// Ends the repair `session`. The node that is fetching keys sends this when it needs no more
+    /// chunks.
     End { session: u64 },
 }
 
@@ -58,14 +60,14 @@ pub struct RepairChunkId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub id: RepairChunkId,
-    /// The hash tree buckets in which the two nodes differ, as found in the previous repair chunk.
-    /// Each comes with the requesting node's hash. The receiver remembers the buckets, and later
-    /// sends their entries.
+    /// The hash tree buckets whose entries the requesting node wants, each with its own hash of the
+    /// bucket. It found them by comparing its hashes with those in the previous chunk. The
+    /// answering peer collects these buckets, and sends their entries in later chunks.
     pub differing: Vec<(Bucket, u64)>,
     pub query: RepairQuery,
 }
 
-/// The content that a repair requests for its next chunk.
+/// The data that a node asks a peer for during a repair: hashes to compare, or entries to merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairQuery {
     /// The hashes of all branches of the donor's hash tree.

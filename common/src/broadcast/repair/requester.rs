@@ -62,11 +62,11 @@ impl BroadcastReplica {
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
-    /// Handles a peer's answer to a poll about a late repair chunk. Repeats the request if it is
-    /// not in the peer's queue.
+    /// Handles a peer's answer to this node's question why a repair chunk has not arrived yet.
     ///
-    /// A chunk that the peer had sent would have arrived before this answer. So either the request
-    /// or the chunk was lost.
+    /// If the peer still has the request queued, this node keeps waiting. If not, the request or
+    /// the chunk was lost, and this node repeats the request. The chunk can't still be in transit,
+    /// because it would have arrived before this answer.
     pub(super) fn on_repair_status(
         &mut self,
         now: Time,

@@ -22,8 +22,8 @@ pub(in crate::broadcast) struct DifferenceSearch {
     differing: Vec<(Bucket, u64)>,
     has_found_difference: bool,
     tree_at_request: HashTree,
-    /// Whether this node has asked the peer about a late chunk (a `Poll`) since it last sent a
-    /// repair request.
+    /// Whether this node has sent a `Poll` since its last repair request. A `Poll` asks the peer
+    /// why the requested chunk has not arrived yet.
     pub(super) has_polled: bool,
 }
 

@@ -22,14 +22,17 @@ use crate::time::Time;
 /// The initial and smallest target size of a repair chunk, in bytes. It takes 33 ms at 2 Mbit/s.
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
 
-/// How many election timeouts a node waits for a silent peer to which it has sent a repair chunk.
-/// Only one chunk may be in flight, so other peers' repairs are blocked until then. A poll from the
-/// peer restarts the wait, up to the limit set by `BYTES_PER_TIMEOUT_MIN`.
+/// How many election timeouts this node waits to hear from a peer after sending it a repair chunk.
+/// Other peers' repairs are blocked meanwhile, because only one chunk may be in flight.
+///
+/// The wait restarts when the peer reports that it still expects the chunk. That stops once the
+/// chunk has taken too long for its size (see `BYTES_PER_TIMEOUT_MIN`).
 const SILENT_TIMEOUTS_MAX: u32 = 2;
 
-/// The slowest acceptable delivery of a repair chunk, in bytes per election timeout. A slower chunk
-/// is stuck behind other traffic to its receiver. The sender then stops waiting and serves the next
-/// peer, even if the receiver still polls.
+/// The slowest delivery of a repair chunk that this node waits for, in bytes per election timeout.
+///
+/// If a chunk takes longer, it is presumed stuck behind other traffic. This node then serves the
+/// next peer, even if the slow peer reports that it is still waiting.
 const BYTES_PER_TIMEOUT_MIN: usize = 8 * 1024;
 
 /// Schedules the repair requests of the peers that fetch keys from this node, so that only one
@@ -57,8 +60,10 @@ struct DonorSession {
     /// `None` while the request is still queued.
     sent: Option<(Time, usize)>,
     /// The total time that this repair session's chunks have been in flight. For fairness, the
-    /// session with the lowest value is served next. Starts at [`RepairTurns::served_time_used`],
-    /// not at zero.
+    /// session with the lowest value is served next.
+    ///
+    /// A new session starts with the value of the session served last. Starting at zero would let
+    /// it starve the older sessions.
     time_used: Duration,
 }
 
@@ -181,8 +186,11 @@ impl RepairTurns {
         Some(chunk.polled_at.min(slowest_arrival) + silence)
     }
 
-    /// Dequeues the repair request to answer next, and stops waiting for the previous chunk. For
-    /// fairness, chooses the peer whose chunks have been in flight for the least total time.
+    /// Dequeues the repair request to answer next. For fairness, it chooses the peer whose chunks
+    /// have been in flight for the least total time.
+    ///
+    /// Only one chunk may be in flight, so call this once the previous chunk is acknowledged or has
+    /// timed out.
     pub(super) fn take_next(&mut self) -> Option<RepairTurn> {
         self.in_flight = None;
         let time_used = |position: &usize| self.sessions[&self.queue[*position].0].time_used;

@@ -114,9 +114,9 @@ impl Causal {
             if let Some(dot) = dot {
                 seen.add(dot);
             }
-            // A request that wrote nothing new is like a read: its reply reflects this node's
-            // state. Add this node's vector clock to the client's causal context, so that no other
-            // node later shows the client an older state.
+            // A request that changed nothing, or a retry, is answered from this node's current
+            // state, like a read. No other node may later show the client an older state. So make
+            // the client's next requests wait for all writes that this node has now.
             if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
             }

@@ -140,10 +140,10 @@ impl Causal {
     ) -> bool {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return false };
         let keys = deletion.next_keys(self);
-        // The deletion's very last write stores the result, so that a client's retry is recognised.
-        // Find that write before the loop. This is the last batch unless `next_keys` has returned
-        // an extra key.
+        // `keys` has more than `KEYS_MAX` entries only if another batch follows.
         let mut is_done = keys.len() <= KEYS_MAX;
+        // Find the last key that this batch deletes. In the final batch, the write for that key
+        // also stores the request's result, so that a client's retry is recognised.
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
         for (position, (key, dots)) in keys.into_iter().take(KEYS_MAX).enumerate() {
@@ -173,14 +173,15 @@ impl Causal {
             let CausalPrefixDeletion {
                 request, prefix, acks, deleted, context, last_write, ..
             } = deletion;
-            // A deletion that finds no key with the prefix acts as a read: the client learns that
-            // the prefix is empty. So reply as a read does, with this node's vector clock in place
-            // of the client's causal context.
+            // If no key had the prefix, the client learns that the prefix is empty, as from a read.
+            // Drop the client's causal context then. A reply without one carries this node's vector
+            // clock instead, as a read's reply does.
             let is_left = last_write.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
-            // Add this node's vector clock to the client's causal context, so that the client can't
-            // read the old values from a lagging node. The deletion's own writes are not enough: it
-            // skips values that another write has replaced meanwhile.
+            // Make the client's next requests wait for all writes that this node has, not just for
+            // the deletion's own. Suppose another write replaced a value meanwhile, so that the
+            // deletion skipped it. A node that lacks that other write would still show the client
+            // the old value.
             if let Some(context) = &mut context {
                 context.wait_for(&self.clock);
             }

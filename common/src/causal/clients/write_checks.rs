@@ -98,8 +98,8 @@ impl Causal {
         }
     }
 
-    /// Builds the receipt for a retry of an executed request. For `incr`, the receipt has the
-    /// counter's current value, not the value of the original reply.
+    /// Builds the result for a retried request from the stored `outcome` of its first execution.
+    /// For `incr`, the result has the counter's current value, not the value of the original reply.
     pub(super) fn repeat_outcome(&self, outcome: Outcome, write: &CausalWrite) -> WriteOutcome {
         let Outcome::Originated { dot, revision, deleted } = outcome else {
             unreachable!("what is remembered is of this mode")

@@ -33,8 +33,9 @@ pub(super) struct WriteOrigin<'a> {
 }
 
 impl WriteRequest {
-    /// Returns the details of this request that its write needs. Only for requests that make a
-    /// single write. `deleted` is the number of keys that the write deletes.
+    /// Returns the request's id, causal context and actor, for use in the write that it makes.
+    /// `deleted` is the number of keys that the write deletes. Only for requests that make a single
+    /// write.
     pub(super) fn origin(&self, deleted: u64) -> WriteOrigin<'_> {
         WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
     }

@@ -32,7 +32,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// reply lists all of them in one line.
 const VERSIONS_MAX: usize = 1_024;
 
-/// The limit for the total size of a set's elements, because a read returns them as one value.
+/// The limit for the total size of a set's elements, in bytes. A read returns them all as one
+/// value. Half of the largest value leaves room for elements that other nodes add concurrently.
 const SET_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 
 /// The change that a client request makes to one key. It becomes a replicated write once it is
@@ -115,9 +116,9 @@ impl Causal {
         });
         match outcome {
             Ok(Some(done)) => {
-                // A deletion that finds nothing tells the client that the key or element is absent,
-                // like a read. So drop the client's context: the reply then carries this node's
-                // vector clock.
+                // If a deletion finds nothing, the client learns that the key or element is absent.
+                // No other node may later show it an older state. So pass no causal context: the
+                // reply then defaults to this node's whole vector clock, as for a read.
                 let seen = write_request.seen.filter(|_| !finds_nothing);
                 self.answer_when_acknowledged(id, (acks, deadline), done, seen, effects);
             }
@@ -247,8 +248,8 @@ impl Causal {
         Ok(Some((WriteReceipt::new(WriteEffect::Counted(value), revision), Some(dot))))
     }
 
-    /// Whether `request` deletes a key, or removes a set element, that does not exist on this node.
-    /// The client's context is not considered.
+    /// Whether `request` tries to delete a key or a set element that this node does not have. All
+    /// stored values count, even those that the client has not seen.
     #[expect(clippy::wildcard_enum_match_arm, reason = "nothing else removes one thing")]
     fn finds_nothing(&self, request: &Request) -> bool {
         let (key, element) = match request {
@@ -261,7 +262,8 @@ impl Causal {
         !self.store.get(key).iter().any(is_target)
     }
 
-    /// Writes a change that only removes versions. If it would remove none, nothing is written.
+    /// Deletes the versions of one key that `change.replaces` lists. If the list is empty, nothing
+    /// is written.
     fn delete_one(
         &mut self,
         now: Time,

@@ -23,20 +23,22 @@ pub(in crate::causal) struct ClocksAtWalRecordEnd {
 #[derive(Debug)]
 pub(in crate::causal) struct WalRecordAwaitingFsync {
     clocks: ClocksAtWalRecordEnd,
-    /// The number of the newest heartbeat when this WAL record was written. Heartbeats acknowledge
-    /// writes, so those up to this number are held back until the record is synced.
+    /// The number of the newest heartbeat when this WAL record was written. The heartbeats up to
+    /// this number may be sent once the record is synced. Later ones may acknowledge writes of the
+    /// next record, so they must wait for that one.
     last_beat: u64,
     changes: WalRecordSideEffects,
 }
 
-/// Summarises a WAL record that is not synced yet, to decide whether a read must wait for its
-/// fsync. Looking at the key in the store is not enough: an unsynced deletion, for example, leaves
-/// no trace there.
+/// The effects of an unsynced WAL record that can't be seen in the store. For example, a deleted
+/// key leaves no trace there. Reads check these effects to decide whether they must wait for the
+/// record's fsync.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct WalRecordSideEffects {
-    /// Whether this WAL record may remove a version of a key: it has a change other than a put. A
-    /// removal leaves no tombstone, so a read can't tell whether its key is affected, and must wait
-    /// for the fsync.
+    /// Whether this WAL record may delete something. Any change other than a put sets this.
+    ///
+    /// All reads must then wait for the record's fsync. Deletions leave no tombstone, so a read
+    /// can't tell whether its own key was deleted.
     removes: bool,
     /// The client connections that sent write requests while this WAL record was being filled.
     /// Their reads must wait for the record's fsync.
@@ -93,11 +95,14 @@ impl Causal {
         (self.next_position() - 1, self.durable.position)
     }
 
-    /// Whether a read of `key` can skip the wait for a pending fsync. Returns `false` if no fsync
-    /// is pending, or if an unsynced change:
+    /// Whether a read of `key` may be answered now, although other changes still wait for an fsync.
+    /// It may not if one of those changes:
+    ///
     /// - may affect the key,
     /// - comes from the client's `connection`, or
     /// - is among the writes that the client has `seen`.
+    ///
+    /// Also returns `false` if everything is synced, because the read then needs no shortcut.
     pub(in crate::causal) fn is_read_durable(
         &self,
         connection: u64,

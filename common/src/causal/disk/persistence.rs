@@ -103,9 +103,11 @@ impl Causal {
         self.has_deferred_work = true;
     }
 
-    /// The disk space to reserve for the next WAL record, in bytes. This is the size of the unsaved
-    /// changes, plus a margin during an incoming state transfer: merging its next chunk may log a
-    /// long list of removed versions.
+    /// The disk space to reserve for the next WAL record, in bytes: the size of the unsaved
+    /// changes.
+    ///
+    /// A margin is added while this node fetches a peer's state. The peer's next chunk may show
+    /// that many local values are obsolete, and the record must list them all.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         let may_join = self.transfers.is_receiving() && self.store.keys() > 0;
         (self.steps.bytes + if may_join { JOIN_BYTES } else { 0 }) as u64
@@ -220,9 +222,9 @@ impl Causal {
     /// Counts a snapshot that Raft has written. After enough of them, causal mode takes a snapshot
     /// too, so that the WAL that both share can be truncated.
     pub(in crate::causal) fn on_raft_snapshot_written(&mut self) {
-        // Causal mode takes a snapshot after `PASSED_MAX` Raft snapshots. A restart resets the
-        // count, so a node that restarts often might never get there. To prevent that, one Raft
-        // snapshot is enough for the first causal snapshot after a start.
+        // Causal mode normally takes its own snapshot after every `PASSED_MAX` Raft snapshots. But
+        // a restart resets the count, so a node that restarts often might never take one. So after
+        // a start, the first Raft snapshot already reaches the limit.
         self.snapshots.raft_snapshots_since +=
             if self.snapshots.has_written { 1 } else { PASSED_MAX };
     }

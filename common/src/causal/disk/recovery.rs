@@ -45,7 +45,7 @@ pub enum RecoverError {
     /// A change in the WAL contradicts the changes before it, such as a write that is out of order.
     #[error("record {position} of the causal log is inconsistent with the records before it")]
     Contradiction {
-        /// The WAL position of the last change that was replayed before the contradiction.
+        /// The WAL position of the last change that was replayed successfully.
         position: u64,
     },
 }

@@ -63,8 +63,11 @@ impl Causal {
         self.peers.keys().copied().filter(|peer| !self.is_suspected(*peer))
     }
 
-    /// Handles a peer's heartbeat: records what it reports, resends and relays the writes that the
-    /// peer lacks, and begins a state transfer if this node is not ready or has diverged.
+    /// Handles a peer's heartbeat, which reports the writes that the peer has.
+    ///
+    /// This node then sends the peer any writes that were lost, or that it must relay. It fetches
+    /// the peer's whole state if it has no complete state yet. It also does so if both nodes have
+    /// applied the same writes, but their keys keep differing.
     pub(in crate::causal) fn on_beat(
         &mut self,
         now: Time,
@@ -84,9 +87,9 @@ impl Causal {
         peer.last_beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
-        // A link counts as one-way if the peer stops confirming the heartbeats up to `last_sent`.
-        // With probing, a peer is sent only some of the heartbeats, which would cause false alarms.
-        // So pass 0 to disable the check; the probes detect one-way links themselves.
+        // `note_heard` reports a one-way link if the peer confirms none of our recent heartbeats.
+        // In a cluster that uses probes, each peer gets only some heartbeats, so that would be a
+        // false alarm. Passing 0 disables the check. The probes detect one-way links themselves.
         let last_sent = if self.heartbeats.is_probing() { 0 } else { self.heartbeats.last_sent() };
         peer.note_heard(own, last_sent);
         peer.is_in_sync = is_equal && own.is_some_and(|own| self.heartbeats.is_announced_by(own));

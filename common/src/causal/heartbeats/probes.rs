@@ -88,9 +88,10 @@ impl Causal {
         }
     }
 
-    /// Builds a heartbeat for the single peer `to`. To keep it small, its list of the nodes that
-    /// this node hears from includes only `to` and nodes that have made writes. The peer needs no
-    /// others.
+    /// Builds a heartbeat for the single peer `to`.
+    ///
+    /// A heartbeat normally lists all nodes that its sender can hear. To save space, this one lists
+    /// only `to` and nodes that have made writes. The peer needs no others.
     pub(super) fn beat_for(&self, now: Time, to: NodeId) -> Message {
         let theirs = self.member_clocks.get(&to).into_iter().flat_map(VectorClock::iter);
         let writers = self.clock.iter().chain(theirs).map(|dot| dot.node);

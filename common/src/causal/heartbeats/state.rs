@@ -18,8 +18,9 @@ pub(in crate::causal) struct Heartbeats {
     /// The number of the newest heartbeat that has left this node. A heartbeat acknowledges writes,
     /// so it leaves only once they are synced.
     last_sent: u64,
-    /// `None` if this node sends heartbeats to all peers at each interval. `Some` if it sends them
-    /// only along with failure-detection probes; it then tracks which state they have announced.
+    /// Set if heartbeats are sent only along with failure-detection probes. Records this node's
+    /// last change, to find the peers that have not heard of it. `None` if all peers get a
+    /// heartbeat at every interval.
     probing: Option<AnnouncedState>,
     detectors: BTreeMap<NodeId, Detector>,
     /// The members whose last connection was one-way when it ended: they were not receiving this
@@ -27,8 +28,10 @@ pub(in crate::causal) struct Heartbeats {
     deaf_members: BTreeSet<NodeId>,
 }
 
-/// Tracks the last change of this node's state, so that heartbeats to a peer can pause once the
-/// peer knows of it. Used only if heartbeats are sent along with failure-detection probes.
+/// Records which heartbeat first reported this node's current state. A peer that has confirmed that
+/// heartbeat is up to date, so heartbeats to it can pause.
+///
+/// Not used in a cluster that sends heartbeats at every interval.
 #[derive(Debug, Default)]
 struct AnnouncedState {
     /// A fingerprint of the node's state: its next WAL position, and whether its disk is full.
@@ -82,9 +85,11 @@ impl Heartbeats {
         true
     }
 
-    /// Whether this node's heartbeat `number` is up to date: it was created after the last state
-    /// change that [`Self::announce`] recorded. Always `false` if heartbeats are periodic, because
-    /// changes are not tracked then.
+    /// Whether this node's heartbeat `number` reported its current state, as last passed to
+    /// [`Self::announce`].
+    ///
+    /// Always `false` in a cluster that sends heartbeats at every interval, where state changes are
+    /// not tracked.
     pub(super) fn is_announced_by(&self, number: u64) -> bool {
         self.probing.as_ref().is_some_and(|announced| number >= announced.since_beat)
     }
@@ -131,7 +136,8 @@ impl Heartbeats {
         suspects
     }
 
-    /// The monitored members that are not suspected, connected or not.
+    /// The members that the failure detectors consider alive. This can include disconnected
+    /// members.
     pub(super) fn trusted_members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.detectors.iter().filter(|(_, detector)| !detector.is_suspected()).map(|(id, _)| *id)
     }

@@ -193,8 +193,8 @@ impl Causal {
         let changed = self.store.apply(&write);
         if self.is_watched {
             let resolver = self.resolver_of(&write.key);
-            // Notify watches if the value that readers see has changed. A put of the same value
-            // counts too, unless it loses against a concurrent write.
+            // Notify watches if readers now see a different value, or if they see this write's
+            // value (`is_shown`). The second case covers a put that writes the same value again.
             let is_shown =
                 changed.after.as_ref().is_some_and(|after| resolver.shows(after, write.dot));
             let value = |versions: Option<_>| self.value_of(resolver, versions);

@@ -35,8 +35,8 @@ pub(in crate::causal) struct CausalPeer {
     /// Whether the peer has sent a heartbeat, and so reported which writes it has. Until then, no
     /// writes are sent to the peer.
     pub(in crate::causal) has_sent_beat: bool,
-    /// The peer's vector clock as of a few seconds ago. Writes that old should have been
-    /// replicated, so those that only the peer has are reported as overdue.
+    /// The peer's vector clock as of a few seconds ago. The writes in it should have been
+    /// replicated by now. If one is still only on this peer, it is reported as overdue.
     pub(in crate::causal) delayed_clock: DelayedClock,
     /// The writes that the peer has buffered but not applied yet. They are not sent again.
     pub(in crate::causal) beyond: BTreeSet<Dot>,
@@ -50,9 +50,9 @@ pub(in crate::causal) struct CausalPeer {
     /// relays the missing writes.
     pub(super) lags: BTreeMap<NodeId, (u64, u32)>,
     pub(super) retry: ResendBackoff,
-    /// Used to detect lost writes. For each heartbeat that the peer has not confirmed yet: its
-    /// number, and the last write of each node that was sent before it. If the peer confirms the
-    /// heartbeat but lacks one of those writes, that write was lost.
+    /// The heartbeats that the peer has not confirmed yet, used to detect lost writes. Each entry
+    /// has the heartbeat's number, and a copy of the map `sent` from that moment. If the peer
+    /// confirms a heartbeat but lacks a write that was sent before it, that write was lost.
     unconfirmed_beats: VecDeque<(u64, BTreeMap<NodeId, u64>)>,
     /// The number of the last heartbeat received from the peer.
     pub(in crate::causal) last_beat: u64,
@@ -61,9 +61,11 @@ pub(in crate::causal) struct CausalPeer {
     /// For each node from which the peer receives messages, the number of the last heartbeat that
     /// the peer got from that node.
     pub(in crate::causal) beats_heard: Vec<(NodeId, u64)>,
-    /// Two numbers of this node's heartbeats: the last one that the peer has confirmed, and the
-    /// last one that had been sent when that confirmation first arrived. If many more are sent
-    /// without a new confirmation, the link is one-way.
+    /// Used to detect that the peer no longer receives this node's heartbeats.
+    ///
+    /// The first number is the last heartbeat that the peer has confirmed. The second is the newest
+    /// heartbeat that had been sent when that confirmation arrived. Heartbeats after the second
+    /// count as unanswered, and too many mean a one-way link.
     heard: (u64, u64),
     /// Whether the peer's heartbeats show that it does not hear this node.
     is_deaf: bool,
@@ -84,9 +86,9 @@ pub(in crate::causal) struct CausalPeer {
     /// In how many consecutive heartbeats the peer has reported this node's vector clock, but a
     /// different hash of its keys.
     pub(in crate::causal) differing_beats: u32,
-    /// Whether heartbeats to this peer can pause. That is so if both nodes are ready and have the
-    /// same data, and the peer has confirmed this node's current state. Always `false` if
-    /// heartbeats are periodic rather than sent with probes.
+    /// Whether this peer needs no heartbeats for now. Both nodes are ready and have the same data,
+    /// and the peer has received a heartbeat that says so. Always `false` in a cluster that sends
+    /// heartbeats at every interval.
     pub(in crate::causal) is_in_sync: bool,
 }
 
@@ -129,9 +131,9 @@ impl CausalPeer {
         self.unacknowledged = 0;
         self.unacknowledged_bytes = 0;
         self.unconfirmed_beats.push_back((number, self.sent.clone()));
-        // On a slow link, heartbeats get stuck behind bulk data, so the peer does not learn that it
-        // lacks writes. If many heartbeats are unconfirmed, also send an `Ack` message. It carries
-        // the same vector clock, but is sent ahead of the bulk data.
+        // A peer learns that it lacks writes from the vector clock in our heartbeats. On a slow
+        // link, our heartbeats get stuck behind bulk data. So if many are unconfirmed, also send
+        // the clock in an `Ack` message, which overtakes the bulk data.
         let is_late = self.unconfirmed_beats.len() as u64 > DEAF_BEATS;
         self.is_ack_urgent |= is_late && acked.is_some_and(|acked| !acked.covers(clock));
         if self.unconfirmed_beats.len() > UNCONFIRMED_BEATS_MAX {
@@ -141,9 +143,9 @@ impl CausalPeer {
 
     /// Records that the peer has sent a heartbeat with its vector `clock`.
     ///
-    /// On a new connection, this node can't tell how old the peer's writes are, and assumes that
-    /// they are old. So those that no other member has are reported at once as overdue for
-    /// replication.
+    /// The first heartbeat of a connection does not show how old the peer's writes are, so they are
+    /// assumed to be old. If a write exists only on that peer, it is then reported at once as not
+    /// replicated.
     pub(in crate::causal) fn note_beat_received(&mut self, clock: &VectorClock) {
         if !self.has_sent_beat {
             self.delayed_clock = DelayedClock::overdue(clock);
@@ -151,17 +153,18 @@ impl CausalPeer {
         self.has_sent_beat = true;
     }
 
-    /// Detects a one-way link: updates `is_deaf` when a heartbeat from the peer arrives.
+    /// Checks whether the link is one-way, when a heartbeat from the peer arrives. It is if the
+    /// peer suspects this node, or has stopped confirming this node's new heartbeats.
     ///
-    /// `number` is the last of this node's heartbeats that the peer confirms, or `None` if the peer
-    /// suspects this node. `sent` is the number of the last heartbeat that this node has sent.
+    /// `number` is the last heartbeat that the peer confirms, or `None` if it suspects this node.
+    /// `sent` is the last heartbeat that this node has sent.
     pub(in crate::causal) fn note_heard(&mut self, number: Option<u64>, sent: u64) {
         if let Some(number) = number.filter(|number| *number != self.heard.0 || self.heard.1 == 0) {
             self.heard = (number, sent);
         }
-        // Count the heartbeats that this node has sent since the last new confirmation. Counting
-        // the peer's heartbeats would cause false alarms: after this node has been paused, many old
-        // ones arrive at once.
+        // The link is one-way if we have sent `DEAF_BEATS` heartbeats since the peer last confirmed
+        // a new one. Don't count the peer's heartbeats instead. After this node has been paused,
+        // many old ones arrive at once, and a healthy link would look one-way.
         self.is_deaf = number.is_none() || sent >= self.heard.1 + DEAF_BEATS;
     }
 
@@ -170,8 +173,10 @@ impl CausalPeer {
         self.has_sent_beat.then_some(!self.is_deaf)
     }
 
-    /// Returns the writers whose writes were lost on the way to the peer. The peer has confirmed
-    /// heartbeat `number`, so any write that was sent earlier and that the peer lacks is lost.
+    /// Finds writes that were lost on the way to the peer, and returns the nodes that made them.
+    ///
+    /// The peer has received this node's heartbeat `number`, and messages arrive in order. So if it
+    /// lacks a write that was sent before that heartbeat, the write was lost.
     pub(super) fn writers_with_losses(&mut self, number: u64, acked: &VectorClock) -> Vec<NodeId> {
         let mut sent = BTreeMap::new();
         while self.unconfirmed_beats.front().is_some_and(|(beat, _)| *beat <= number) {

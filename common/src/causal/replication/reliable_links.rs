@@ -39,13 +39,14 @@ const BATCH_DELAY_URGENT: Duration = Duration::from_millis(1);
 /// A write that would make a message larger than this starts a new message instead.
 const LARGE_BYTES: usize = 1024 * 1024;
 
-// Checks that a batch of writes always fits in one network frame. The largest single write fits,
-// and a batch is no larger than that.
+// A message with several writes (at most `LARGE_BYTES`) must fit in one network frame. The largest
+// single write (`WRITE_BYTES_MAX`) is known to fit, so compare with that.
 const _: () = assert!(LARGE_BYTES <= WRITE_BYTES_MAX);
 
-/// The most writes that a node is assumed to lose from its disk. After such a loss, a peer's vector
-/// clock shows more of this node's writes than its own does. A clock that is ahead by more than
-/// this is ignored as faulty.
+/// The most writes that a node is assumed to lose through a disk failure.
+///
+/// After such a loss, peers know of writes by this node that it no longer has. If a peer claims
+/// more than this many, its vector clock is ignored as faulty.
 const LOST_WRITES_MAX: u64 = 1 << 40;
 
 /// If a peer lacks a third node's writes and makes no progress for this many heartbeats, this node
@@ -124,8 +125,10 @@ impl Causal {
         }
     }
 
-    /// Whether a peer's `clock` is credible: it must not claim more writes of this node than a disk
-    /// can have lost.
+    /// Whether a peer's vector `clock` is plausible in its count of this node's writes.
+    ///
+    /// The peer may count more than this node does, if this node's disk has lost writes. But an
+    /// excess above `LOST_WRITES_MAX` means that the clock is faulty.
     pub(in crate::causal) fn is_credible(&self, clock: &VectorClock) -> bool {
         let own = self.config.node;
         clock.get(own) <= self.clock.get(own) + LOST_WRITES_MAX
@@ -156,13 +159,15 @@ impl Causal {
         self.clock.iter().filter(move |dot| others(dot) && lacks(dot)).map(|dot| dot.node)
     }
 
-    /// Decides which third nodes' writes this node relays to `member`. Called for each heartbeat of
-    /// `member`. Relaying begins if the writing node is unreachable, or if `member` stops making
-    /// progress.
+    /// Decides whether to forward other nodes' writes to `member`. Called for each of its
+    /// heartbeats.
     ///
-    /// - `before`: the heartbeat numbers that `member` confirmed in its previous heartbeat.
-    /// - `is_overtaken`: a newer acknowledgement arrived before this heartbeat. Such delayed
-    ///   heartbeats come in bursts, so they don't count as time without progress.
+    /// Each node normally sends its own writes. This node steps in if the writing node is
+    /// unreachable, or if `member` has stopped receiving that node's writes.
+    ///
+    /// - `before`: the `hears` list of the member's previous heartbeat.
+    /// - `is_overtaken`: this heartbeat was delayed, so that a newer acknowledgement arrived first.
+    ///   Delayed heartbeats come in bursts, so they don't count as time without progress.
     pub(in crate::causal) fn choose_relays(
         &mut self,
         member: NodeId,
@@ -184,9 +189,9 @@ impl Causal {
             *beats =
                 if *had == has { *beats + u32::from(!is_under_way && !is_overtaken) } else { 0 };
             *had = has;
-            // Relay at once if this node or the member can't reach the node that made the writes.
-            // Otherwise relay after `RELAY_BEATS` heartbeats without progress. The member may lack
-            // its own writes, if its disk has lost them; their writer then counts as reachable.
+            // Relay at once if this node or the member can't reach `writer`. Otherwise relay after
+            // `RELAY_BEATS` heartbeats without progress. `writer` can be the member itself, if its
+            // disk has lost writes. That case counts as reachable.
             let is_heard =
                 writer == member || (heard.contains(&writer) && peer.hears.contains(&writer));
             if !is_heard || *beats >= RELAY_BEATS {

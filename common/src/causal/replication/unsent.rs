@@ -25,17 +25,18 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Remembers a member's vector clock as it was [`OVERDUE_AFTER`] ago.
 #[derive(Debug, Default)]
 pub(in crate::causal) struct DelayedClock {
-    /// The member's vector clock from at least [`OVERDUE_AFTER`] ago. The writes in it are old
-    /// enough that other members should have them by now.
+    /// The tracked vector clock as it was at least [`OVERDUE_AFTER`] ago. The writes in it should
+    /// have been replicated by now.
     overdue: VectorClock,
-    /// The member's recent vector clocks, each with the time when it was recorded, the oldest
-    /// first. Each one replaces `overdue` once it is [`OVERDUE_AFTER`] old.
+    /// The recent values of the tracked vector clock, oldest first, each with the time when it was
+    /// recorded. They show which writes have existed for [`OVERDUE_AFTER`], and so should have been
+    /// replicated.
     samples: VecDeque<(Time, VectorClock)>,
 }
 
 impl DelayedClock {
-    /// Creates a delayed clock that starts at `clock`. Its writes are treated as already
-    /// [`OVERDUE_AFTER`] old, so other members should have them by now.
+    /// Starts tracking a vector clock whose current value is `clock`. All writes in `clock` count
+    /// as overdue: old enough ([`OVERDUE_AFTER`]) that they should have been replicated.
     pub(super) fn overdue(clock: &VectorClock) -> Self {
         Self { overdue: clock.clone(), samples: VecDeque::new() }
     }
@@ -75,9 +76,10 @@ impl Causal {
     /// Returns an upper bound for how many writes the cluster loses by this node's removal. Counts
     /// only writes made by nodes for which `counts` is true.
     ///
-    /// If a member has reported the removal, only its copies count as safe. Other members may have
-    /// been removed as well, for example with a whole site. If the reporting member was removed
-    /// too, it reports its own losses.
+    /// If a member has told this node of its removal, a write counts as lost unless that member has
+    /// it. Other members can't be relied on: they may have been removed too, for example with a
+    /// whole site. Should that member itself be removed, it reports the writes that are lost with
+    /// it.
     pub(crate) fn writes_lost_by_removal(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
         let missing_at = |member| {
             let dots = self.clock.iter().filter(|dot| counts(dot.node));

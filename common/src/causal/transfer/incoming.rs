@@ -153,8 +153,9 @@ impl IncomingTransfer {
         self.staged.as_deref_mut()
     }
 
-    /// Adds the `changed` keys to the result of the client's `sync` request, if they match its
-    /// prefix. Does nothing if no client has requested this state transfer.
+    /// Counts the `changed` keys, if a client has started this state transfer with a `sync`
+    /// request. Only keys with the request's prefix count. The first `DIFFERING_MAX` are also kept,
+    /// to list them in the reply to a dry run.
     pub(super) fn count_changes(&mut self, changed: &[Key]) {
         let Some(manual) = &mut self.manual else { return };
         for key in changed.iter().filter(|key| key.as_str().starts_with(&manual.prefix)) {

@@ -31,8 +31,9 @@ pub(super) struct PinnedSnapshot {
     /// these buckets are sent.
     buckets: BucketSet,
     last_used_at: Time,
-    /// The number of this node's newest heartbeat at the time when it last answered the fetching
-    /// peer. That answer may be in transit until the peer confirms a later heartbeat.
+    /// The number of the last heartbeat that this node created before its latest answer to the
+    /// fetching peer. Messages arrive in order. So once the peer confirms a higher number, that
+    /// answer is no longer in transit.
     beat_before_answer: u64,
 }
 
@@ -62,17 +63,21 @@ impl PinnedSnapshot {
         self.session
     }
 
-    /// Resets the snapshot's idle time, because the fetching peer has sent a request. Also records
-    /// `last_beat`, the number of this node's newest heartbeat: when the peer confirms a later one,
-    /// the answer is no longer in transit.
+    /// Records that the fetching peer has sent a request, which resets the snapshot's idle time.
+    ///
+    /// `last_beat` is the number of this node's newest heartbeat. Later heartbeats are sent after
+    /// the answer to this request. So when the peer confirms one, the answer is no longer in
+    /// transit.
     pub(super) fn note_request(&mut self, now: Time, last_beat: u64) {
         self.last_used_at = now;
         self.beat_before_answer = last_beat;
     }
 
-    /// Resets the snapshot's idle time if this node's last answer may still be on its way to the
-    /// fetching peer, as on a slow link. That is the case if `beat`, the last heartbeat that the
-    /// peer has confirmed, is older than the answer.
+    /// Keeps the snapshot from expiring while a slow link is still delivering this node's last
+    /// answer.
+    ///
+    /// `beat` is the last heartbeat that the fetching peer has received. If it was sent before the
+    /// answer, the answer may not have arrived yet.
     pub(super) fn note_beat_confirmed(&mut self, now: Time, beat: u64) {
         if beat <= self.beat_before_answer {
             self.last_used_at = now;

@@ -54,8 +54,8 @@ impl Causal {
         }
     }
 
-    /// Chooses the ready peer that is ahead of this node for the most writers. Fails if no transfer
-    /// can begin now.
+    /// Chooses the ready peer from which to fetch the state. Prefers the peer whose vector clock
+    /// exceeds this node's in the most entries. Fails if no transfer can begin now.
     fn choose_repair_donor(&self) -> Result<NodeId, Failure> {
         if self.free_space != FreeSpace::Free {
             return Err(Failure::new(ErrorCode::Quota, "this node's disk is full"));
@@ -293,8 +293,8 @@ impl Causal {
     /// Breaks the deadlock in which every member waits for a state transfer from another. If all
     /// members are connected and none is ready, the one with the lowest id becomes ready.
     ///
-    /// This loses nothing. Readiness is stored on disk, so a member that once had the data and is
-    /// not ready now has lost its disk.
+    /// This loses no data. Readiness is stored on disk, so a member that is not ready either never
+    /// had the data or has lost its disk. So no member has a copy to wait for.
     pub(in crate::causal) fn become_ready_if_no_donor(&mut self, effects: &mut Effects) {
         let own = self.config.node;
         let is_unready =

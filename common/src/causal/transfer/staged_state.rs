@@ -12,12 +12,12 @@ use crate::clock::VectorClock;
 use crate::key::Key;
 use crate::sizes::DOT_BYTES;
 
-/// The most local versions that are compared with one chunk of a state transfer, so that merging
-/// the chunk does not delay other work.
+/// Limits how many of this node's versions are compared with one chunk of a state transfer. This
+/// keeps the merge of a chunk from delaying other work.
 const JOIN_VERSIONS: usize = 10_000;
 
-/// Merging a chunk of a state transfer may remove local versions, which the WAL record must list.
-/// This limits the size of that list, in bytes.
+/// Limits how many bytes the merge (join) of one state transfer chunk adds to the WAL for removals.
+/// The WAL record must list each local version that the merge removes.
 pub(in crate::causal) const JOIN_BYTES: usize = 1024 * 1024;
 
 /// A working copy of this node's keys, into which a state transfer merges a peer's versions chunk
@@ -48,8 +48,8 @@ pub(super) struct MergedState {
     pub(super) store: Store,
     pub(super) donor_clock: VectorClock,
     pub(super) donor_lamport: u64,
-    /// The writes that this node applied while the state transfer was running. They must still be
-    /// applied to `store`.
+    /// The writes that arrived while the state transfer was running. They went only to the node's
+    /// live store, so the caller must apply them to the merged `store` too.
     pub(super) interim_writes: Vec<Arc<Write>>,
     /// The keys that the state transfer has changed, sorted.
     pub(super) changed: Vec<Key>,
@@ -168,9 +168,11 @@ impl StagedTransferState {
         held.take_while(move |(key, version)| last.is_none_or(|last| last.reaches(key, version)))
     }
 
-    /// Returns where to cut short a chunk that ends at `last`, so that merging it does not take too
-    /// long. The cut is where the local versions in its range reach [`JOIN_VERSIONS`] or
-    /// [`JOIN_BYTES`]. `None` if the whole chunk can be merged at once.
+    /// Decides whether a state transfer chunk, which ends at `last`, is too much work to merge at
+    /// once. If so, returns the position at which to stop.
+    ///
+    /// The work depends on how many versions this node has in the chunk's key range.
+    /// [`JOIN_VERSIONS`] and [`JOIN_BYTES`] limit their number and size.
     fn step_limit(&self, last: Option<&Cursor>) -> Option<Cursor> {
         let mut bytes = 0;
         let is_enough = |(count, (key, _)): &(usize, (&Key, &Version))| {
@@ -181,12 +183,14 @@ impl StagedTransferState {
         found.map(|(_, (key, version))| Cursor::of(key, version))
     }
 
-    /// Computes the changes that merge one chunk of the peer's versions, `entries`, into this
-    /// node's keys. The chunk ends at `last`, and covers only the hash tree buckets that differ.
+    /// Merges (joins) one chunk of a peer's versions with this node's, and returns the changes to
+    /// make here. `entries` are the peer's versions up to the position `last`. Keys in hash tree
+    /// buckets that are equal on both nodes are skipped.
     fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Cursor>) -> Patch {
-        // The merge normally drops a version if the other node has seen it but no longer has it,
-        // because it must have been overwritten. With equal vector clocks that can't be the reason,
-        // so one node has lost data. Pass empty clocks then, so that the merge keeps all versions.
+        // Normally, if a node has applied a write but lacks its version, the merge drops that
+        // version as overwritten. But nodes with equal vector clocks have applied the same
+        // overwrites. If they still differ, one has lost data. Pass empty clocks then, so that the
+        // merge keeps all versions.
         let nothing = VectorClock::default();
         let is_same = self.ours == self.theirs;
         let (ours, theirs) =

@@ -115,9 +115,11 @@ impl Transfers {
         self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
     }
 
-    /// Whether this node has the memory to accept another write from a client. During an incoming
-    /// state transfer, applied writes are also kept in memory. The limit for clients is twice that
-    /// for peers, so clients are refused last.
+    /// Whether this node has the memory to accept another write from a client.
+    ///
+    /// During an incoming state transfer, each applied write is also buffered until the transfer
+    /// ends. Peers' writes are refused once that buffer reaches `INTERIM_BYTES_MAX`. Clients get
+    /// twice as much, so that they are refused last.
     pub(in crate::causal) fn admits_client_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < 2 * INTERIM_BYTES_MAX)
     }
@@ -161,9 +163,11 @@ impl Transfers {
         self.pinned.get_mut(&receiver).filter(|pinned| pinned.session() == session)
     }
 
-    /// Keeps the snapshot that `receiver` is fetching from expiring on a slow link. `beat` is the
-    /// last of this node's heartbeats that `receiver` has confirmed. If it is older than this
-    /// node's last answer, that answer may still be in transit, so the transfer is not idle.
+    /// Extends the life of the snapshot that `receiver` is fetching, while a slow link may still be
+    /// delivering this node's last answer.
+    ///
+    /// `beat` is the last of this node's heartbeats that `receiver` has confirmed. If that
+    /// heartbeat was sent before the answer, the answer may not have arrived yet.
     pub(in crate::causal) fn keep_pinned_while_in_transit(
         &mut self,
         now: Time,
