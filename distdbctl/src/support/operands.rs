@@ -70,9 +70,11 @@ fn read_value() -> Result<Vec<u8>, CliError> {
 /// most one value from stdin.
 static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
 
-/// Whether [`value`] read an empty value from a pipe or file on stdin. That usually means that the
-/// value's producer has failed, such as `cmd` in `cmd | distdbctl put KEY`. An unquoted `$(cmd)`
-/// that prints nothing can cause it too, because a missing operand means stdin.
+/// Whether [`value`] read an empty value from a pipe or file on stdin.
+///
+/// That usually means that `cmd` has failed in `cmd | distdbctl put KEY`. It can also happen with
+/// `distdbctl put KEY $(cmd)`. If `cmd` prints nothing, the shell passes no value, so `put` reads
+/// stdin.
 pub(crate) fn has_read_empty_stdin() -> bool {
     HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
 }

@@ -39,9 +39,11 @@ pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSo
 /// well below 1,024, the limit at which the node stops reading requests.
 pub(crate) const WINDOW: usize = 256;
 
-/// When stdout is closed, a pipeline's sending thread may already be sending the next input line.
-/// The pipeline waits this long to see that line. If it is a write, the error must warn that it may
-/// have been applied.
+/// How long a pipeline waits to learn whether one more request was sent, after it finds stdout
+/// closed.
+///
+/// The sending thread runs ahead of the output, so it may just be sending a write. The error about
+/// the closed stdout must then warn that this write may have been applied.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// The input of a pipeline: a file or stdin.

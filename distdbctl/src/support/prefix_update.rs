@@ -34,9 +34,10 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The most keys that a transaction can guard against concurrent deletion with one "key exists"
-/// condition each. A transaction may have `STEPS_MAX` conditions, and one is needed to detect
-/// concurrent puts.
+/// The most keys for which one transaction can check individually that they still exist.
+///
+/// Each check takes one of the transaction's `STEPS_MAX` conditions. One condition is reserved for
+/// checking that no key was written meanwhile.
 const INDIVIDUALLY_GUARDED_MAX: usize = STEPS_MAX - 1;
 
 /// The bytes to reserve in a request line for two fields that the client adds when it sends it: the

@@ -95,11 +95,12 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     PreparedRequest::trying(Request::Transact(transaction), keeping_put_output)
 }
 
-/// Sends a put that rewrites a key with the lease that it may already have.
+/// Sends a put that is meant to keep the key's lease. The caller sets `put.lease` to that lease, if
+/// there is one.
 ///
-/// If that lease belongs to another user, the node denies the put: only a lease's owner may attach
-/// it. The put is then retried with `keep_lease`, which anybody may use. That is not the first
-/// choice, because it needs cluster version 2.
+/// Only a lease's owner may attach it, so the node denies the put if the lease is another user's.
+/// The put is then retried with `keep_lease`, which anybody may use. That is not the first choice,
+/// because it needs cluster version 2.
 pub(crate) fn put_with_lease(
     client: &mut CliNodeClient,
     put: keys::Put,

@@ -42,11 +42,11 @@ pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
 }
 
-/// Returns the key of one of a rollout's records (`name` is `good`, `trying` or `failed`), relative
-/// to `rollout/NAME/`.
+/// Returns the key of a rollout's record, relative to the rollout's directory. `name` is `good`,
+/// `trying` or `failed`.
 ///
-/// Normally the key is just `name`. If one rollout distributes several key prefixes, only one of
-/// them can use that key. Each other prefix is passed as `apart`, and gets a key such as
+/// Normally the key is just `name`. But one rollout can distribute several key prefixes, and each
+/// needs its own records. For each additional prefix, pass it as `apart` to get a key such as
 /// `good/PREFIX`.
 pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
     apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))

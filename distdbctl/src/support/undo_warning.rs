@@ -16,8 +16,10 @@ const COMPACTION_TIME_MAX: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A deletion of several keys in raft mode. If it overflows the node's revision history, `revert`
-/// can't undo it. Deletions are ordered by their number of keys, so that a batch can pick its
-/// largest.
+/// can't undo it.
+///
+/// Deletions compare by their number of keys, so that `distdbctl batch` can check only its largest
+/// one for this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BulkDeletion {
     deleted: u64,
@@ -76,9 +78,9 @@ fn is_beyond_history(client: &mut CliNodeClient, deleted: u64, revision: u64) ->
         if raft.floor >= revision || limits.is_some_and(|limits| deleted >= limits.events) {
             return Some(true);
         }
-        // The node also compacts its history if that exceeds a byte limit. We can't predict this,
-        // because we don't know the size of the deleted values. So poll: the deletion can be undone
-        // if the node has applied it, and its history is within the limit.
+        // The history also has a byte limit, and we don't know the size of the deleted values. So
+        // poll until the node has applied the deletion and its history is within that limit. If the
+        // deletion has not been compacted by then, it can be undone.
         if status.revision >= revision
             && limits.is_none_or(|limits| raft.history_bytes <= limits.bytes)
         {

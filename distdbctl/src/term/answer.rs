@@ -59,7 +59,7 @@ pub(crate) enum TextOutput {
     Plain(String),
     /// Sentences, which are wrapped on a terminal.
     Prose(String),
-    /// Details that a single command prints only with `--verbose`.
+    /// Details that are printed only with `--verbose`, or within a `batch`.
     Extra(String),
     /// A stored value, as raw bytes.
     Value(Vec<u8>),

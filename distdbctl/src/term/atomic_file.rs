@@ -170,8 +170,9 @@ impl Drop for AtomicFile {
 /// command finds them too.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
-    // Link to the other systemd units in `directory`. If it can't be listed, go on without links:
-    // the validating command could not have listed it either.
+    // Fill the new `folder` with links to the other systemd units in `directory`. The user's
+    // command that checks the new unit may need them. If `directory` can't be listed, go on without
+    // links: that command could not have listed it either.
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let other = entry?.file_name();
         let is_type = |part: &str| UNIT_EXTENSIONS.split(' ').any(|extension| extension == part);
@@ -182,7 +183,8 @@ fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
             symlink(Path::new("..").join(&other), folder.path().join(&other))?;
             continue;
         };
-        // Link each drop-in separately, because systemd ignores a link to their directory.
+        // `other` is a directory of systemd override files (drop-ins), such as `app.service.d`.
+        // systemd ignores a link to such a directory, so create a real one and link each file.
         fs::create_dir(folder.path().join(&other))?;
         for drop_in in drop_ins {
             let path = Path::new(&other).join(drop_in?.file_name());

@@ -36,8 +36,10 @@ pub(crate) fn close_all() {
     close_kept();
 }
 
-/// Builds a command that runs `program` without the inherited descriptors, which are meant only for
-/// the user's command. Safe Rust can't close descriptors between fork and exec. So the command runs
+/// Prepares to run the helper `program`, such as `ssh`, without the extra file descriptors that
+/// `distdbctl` got from its parent. Those are meant only for the user's own command.
+///
+/// Safe Rust can't close descriptors between fork and exec. So the child first runs
 /// `distdbctl __close`, which closes them and then executes `program`.
 pub(crate) fn command_without_kept(program: &str) -> Command {
     let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());

@@ -23,9 +23,10 @@ pub(crate) struct SshLoginsState {
     /// Whether this command has connected over `ssh` before. If so, a failure to connect is treated
     /// as an outage, not as a configuration error.
     pub(crate) has_worked: bool,
-    /// How many of the command's ssh connections have hung. Once one has, new logins get a time
-    /// limit. Each hang also makes the command's other connections count as hung, until they next
-    /// receive data.
+    /// How many of this process's ssh connections have hung.
+    ///
+    /// A hang suggests that the host is gone. So later logins get a time limit, and the other
+    /// connections are distrusted until they receive data again.
     pub(crate) hangs: u32,
 }
 

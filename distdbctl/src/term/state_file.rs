@@ -142,8 +142,9 @@ impl StateFile {
             let before = old.metadata()?;
             copy_attributes(&path, &file)?;
             file.set_permissions(before.permissions())?;
-            // Try to keep the old file's owner. Only root may change an owner, but any other user
-            // normally owned the old file anyway, so a failure is ignored.
+            // Try to keep the old file's owner. That matters when root replaces another user's
+            // file. Ignore a failure: only root may change an owner, and other users normally
+            // replace their own files.
             let _ = fchown(&file, Some(before.uid()), Some(before.gid()));
             if is_synced {
                 file.sync_all()?;

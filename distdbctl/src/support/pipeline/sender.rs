@@ -18,7 +18,7 @@ use crate::term::error::CliError;
 /// An input line of a pipeline, as the thread that sends requests hands it to the thread that reads
 /// the replies.
 pub(super) enum InFlightPipelineLine<T> {
-    /// The line's request was sent to the node, so a reply is expected.
+    /// An input line whose request was sent to the node, so a reply is expected.
     Sent {
         id: u64,
         known: T,

@@ -18,8 +18,7 @@ use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The page size for listing the keys under `rollout/`, to find the state of every rollout. If a
-/// page ends within a rollout's per-process keys (`units/`), the listing skips the rest of those.
+/// How many keys to request per page when searching `rollout/` for the state of every rollout.
 const PAGE_KEYS: u64 = 100;
 
 /// A rollout as found under `rollout/`, with its records of which configuration works (`good`), is
@@ -41,9 +40,9 @@ pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutR
     let mut halted = Vec::new();
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
-        // A failure no longer stops the rollout if the configuration has changed since. Its
-        // `failed` record can still exist, because only a running `exec --rollout` process deletes
-        // it.
+        // Ignore the failure if the configuration has changed since, because the rollout can then
+        // continue. Such outdated `failed` records remain while no `exec --rollout` process is
+        // running to delete them.
         let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
         if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));
@@ -134,8 +133,9 @@ impl ListedRollout {
             let Some(next) = page.next else { break };
             range.start = Some(next.as_str().to_owned());
         }
-        // If no keys were listed, don't conclude that they were deleted: a user without permission
-        // to read the prefix always gets an empty list.
+        // No key was written, so the prefix has changed only if the number of keys differs. But if
+        // the list has become empty, the answer is unknown. A user who may not read the prefix also
+        // gets an empty list.
         (keys > 0 || record.keys == 0).then_some(keys != record.keys)
     }
 }
@@ -169,6 +169,7 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
         let Some(last) = page.items.last().filter(|_| page.items.len() as u64 == PAGE_KEYS) else {
             break;
         };
+        // If the page ends among a rollout's many per-process keys, skip the rest of them.
         range.start = Some(match split(last.key.as_str()) {
             Some((name, part)) if part.starts_with(UNITS) => rollout::directory(name) + "~",
             Some(_) | None => format!("{} ", last.key.as_str()),

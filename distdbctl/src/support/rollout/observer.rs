@@ -22,9 +22,11 @@ use crate::term::error::CliError;
 /// turns out to have been replaced, for example by a restore.
 const LOOKS_MAX: usize = 3;
 
-/// A rollout's `good` key names its last working configuration. To find the one before that, at
-/// most this many past versions of the key are read. One is not enough, because `good` is also
-/// updated when the same configuration is written again.
+/// The most past versions of a rollout's `good` key to read, when searching for the previous
+/// working configuration.
+///
+/// Writing the same configuration again also updates `good`. So several versions in a row can name
+/// the same configuration, and the search must skip them.
 const GOOD_VERSIONS_MAX: usize = 100;
 
 /// The step limit of the binary search for the revision at which a prefix last changed. It is
@@ -39,9 +41,8 @@ pub(crate) struct RolloutObserver {
     /// The highest cluster revision seen so far when reading the rollout's configuration. Revisions
     /// only grow, so a lower one means that the cluster was replaced, as by a restore.
     latest_revision: u64,
-    /// The revision at which the rollout's configuration last changed, with its key count, as of
-    /// the previous poll. Finding that revision can take a binary search, which the next poll
-    /// starts from here.
+    /// The last change of the rolled-out keys, as found by the previous poll. Finding a change's
+    /// revision can take a binary search, and this gives the next search a starting point.
     last_change: Option<RolloutRecord>,
     states: StateCache,
 }
@@ -87,8 +88,11 @@ impl RolloutObserver {
         })
     }
 
-    /// Reads a rollout's full status: its records, its current keys and its lock. Starts over if
-    /// the cluster was replaced, so that the result never mixes data from two clusters.
+    /// Reads a rollout's full status: the current configuration, the records of which versions
+    /// work, and the restart lock.
+    ///
+    /// Starts over if the cluster's id has changed or its revision has gone back, as after a
+    /// restore. So the result never mixes data from two clusters.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
@@ -207,10 +211,11 @@ fn last_change<'a>(
         match source.count_keys(at) {
             Ok(count) if count == state.values.len() => after = at,
             Ok(_) => before = at,
-            // The revision `at` is compacted, so continue at the oldest one left, `error.floor`. A
-            // node would also answer for `error.floor - 1`, but a restore may have skipped that
-            // number. The result may be stored in a rollout's record, so it must be a revision that
-            // really existed.
+            // The revision `at` is compacted, so continue at the oldest one left, `error.floor`.
+            //
+            // A node would also answer for `error.floor - 1`, but that is unsafe to use. A restore
+            // skips revision numbers, so that revision may never have existed. The caller may store
+            // our result, so it must be a real revision.
             Err(error) if error.code == COMPACTED => {
                 at = error.floor.map_or(after, u64::from);
                 if at >= after {

@@ -43,7 +43,7 @@ pub(crate) enum RolloutProgress {
 pub(crate) struct ListedProcess {
     #[serde(flatten)]
     pub(crate) report: ProcessReport,
-    /// Whether the process runs with the current keys.
+    /// Whether this `exec --rollout` process runs its command with the latest configuration.
     pub(crate) current: bool,
 }
 
@@ -57,8 +57,8 @@ pub(crate) struct ProgressLook {
     pub(crate) halt: Option<RolloutRecord>,
     /// The rollout's processes, as of the last time that their reports were read.
     pub(crate) processes: Vec<ListedProcess>,
-    /// Warnings about processes that fail their health check or still run old keys. The same
-    /// warning can appear again in later polls.
+    /// Warnings about processes that fail their health check or still use an old configuration. The
+    /// same warning can appear again in later polls.
     pub(crate) warnings: Vec<String>,
     /// Whether the rollout only waits for unhealthy processes that still run the old configuration.
     /// If none of them begins a restart within [`QUEUE_TIME`], the rollout counts as complete
@@ -75,14 +75,15 @@ pub(crate) struct ProgressTracker {
     observer: RolloutObserver,
     processes: Vec<ListedProcess>,
     listed_at: Option<Time>,
-    /// What the rollout was working on at the last poll: the configuration's revision, and the
-    /// record of the restart in progress, if any. If this stays the same for long (see
-    /// `turn_since`), the rollout has stalled.
+    /// Used to detect a stalled rollout, in which this value stays the same for too long. Holds the
+    /// configuration's revision and the restart in progress, if any, as of the last poll.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// Since when the rollout's restart lock has been free, and only unhealthy processes, if any,
-    /// have run the old configuration. Those get `QUEUE_TIME` from then on to begin a restart.
-    /// After that, the rollout counts as complete without them.
+    /// When the rollout became finished, except perhaps for unhealthy processes. `None` while a
+    /// restart is running or queued, or another process still uses an old configuration.
+    ///
+    /// Unhealthy processes get `QUEUE_TIME` from this moment to begin their restart. After that,
+    /// the rollout counts as complete without them.
     excusable_since: Option<Time>,
 }
 
@@ -92,16 +93,16 @@ impl ProgressTracker {
     }
 
     /// Reads the rollout's progress. Set `is_last` on the final poll, to get a warning about every
-    /// process that still runs old keys.
+    /// process that still uses an old configuration.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
         now: Time,
         is_last: bool,
     ) -> Result<ProgressLook, CliError> {
-        // `excusable_since` measures how long the rollout's restart lock has been continuously
-        // free. Take it out of `self`, so that an early return on a failed read resets it: we can't
-        // know whether the lock stayed free meanwhile.
+        // The rollout stops waiting for unhealthy processes once no restart has been queued for a
+        // while. `excusable_since` is the start of that quiet period. Take it out of `self`, so
+        // that a failed read resets it: we might have missed a restart.
         let mut excusable_since = self.excusable_since.take();
         let is_list_due = is_last
             || excusable_since.is_some()
@@ -155,13 +156,9 @@ impl ProgressTracker {
         })
     }
 
-    /// Reads the rollout's status and, if needed, the status report of each of its processes. There
-    /// can be many reports. So they are read only if `is_list_due` is set, or once all restarts
-    /// seem to be over.
-    ///
-    /// The reports are read before the restart lock. A process reports the new configuration as
-    /// soon as its restart begins. Only a lock that is free after that shows that the restart has
-    /// ended.
+    /// Reads the rollout's status and, if needed, the report of each of its processes. There can be
+    /// many reports. So they are read only if `is_list_due` is set, or once all restarts seem to be
+    /// over.
     fn read(
         &mut self,
         source: &mut impl RolloutSource,
@@ -173,6 +170,9 @@ impl ProgressTracker {
                 return Ok(ViewWithReports { view, reports: None });
             }
         }
+        // Read the reports first, and then the status with the restart lock. A process reports the
+        // new configuration when its restart begins, and holds the lock until it ends. In the other
+        // order, a restart that begins between the two reads would look finished.
         let reports = source.read_processes()?;
         let view = self.observer.look(source)?;
         Ok(ViewWithReports { view, reports: Some(reports) })
@@ -250,9 +250,9 @@ fn process_warnings(processes: &[ListedProcess], names_lagging: bool) -> Vec<Str
     warnings
 }
 
-/// Warns about processes that ran old keys and have since vanished from the rollout's process list.
-/// Such a process may only have lost contact with the cluster, and still run its command with the
-/// old keys.
+/// Warns about processes that used an old configuration and have since vanished from the rollout's
+/// process list. Such a process may only have lost contact with the cluster, and still run its
+/// command with that configuration.
 fn departure_warnings(earlier: &[ListedProcess], sorted_now: &[ListedProcess]) -> Vec<String> {
     let has_left = |gone: &&ListedProcess| {
         let name = &gone.report.runs.process;

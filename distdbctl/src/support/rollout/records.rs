@@ -86,9 +86,10 @@ pub(crate) struct RolloutRecord {
     pub(crate) process: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
-    /// Whether this record's key has the rolled-out prefix appended, as in `good/PREFIX` instead of
-    /// `good`. That is needed if the rollout also distributes another prefix, whose record occupies
-    /// the plain key.
+    /// Whether this record is stored under a key such as `good/PREFIX`, instead of plain `good`.
+    ///
+    /// One rollout can distribute several key prefixes, and each needs its own records. Only one
+    /// prefix can have the plain key, so the others append their name.
     #[serde(skip)]
     pub(crate) is_set_apart: bool,
 }
@@ -181,10 +182,11 @@ impl RolloutRecords {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredRecords {
     pub(crate) records: RolloutRecords,
-    /// The `mod_revision` of the keys `good`, `trying` and `failed`; 0 for a missing key.
+    /// The `mod_revision` of the key that stores each of the three `records`, in the order `good`,
+    /// `trying`, `failed`. It is 0 for a missing key.
     pub(crate) mod_revisions: [u64; 3],
-    /// For `good`, `trying` and `failed`: whether its key has the form `good/PREFIX`. That form is
-    /// used if another prefix in the same rollout has taken the plain key.
+    /// For each of the three `records`: whether its key ends in the rolled-out prefix, as in
+    /// `good/PREFIX`. That keeps the records apart when one rollout distributes several prefixes.
     pub(crate) are_set_apart: [bool; 3],
     /// For each of the rollout's keys `good`, `trying` and `failed`: whether its value was copied
     /// from an earlier cluster, so that the revision in it is meaningless. We treat such a value as
@@ -220,8 +222,8 @@ pub(crate) struct CrashCount {
 }
 
 impl CrashCount {
-    /// After this many crashes with the same keys, the command is in a crash loop. A single crash
-    /// may be unrelated to the keys.
+    /// After this many crashes with the same configuration, the command is in a crash loop. A
+    /// single crash may be unrelated to the configuration.
     pub(crate) const LOOP: u32 = 2;
 
     pub(crate) fn is_loop_of(&self, state: &PrefixState) -> bool {
@@ -246,9 +248,11 @@ impl HostCrashes {
         Self { count, pid: process::id(), scope: pid_scope() }
     }
 
-    /// Whether the process that stored this crash count is known to have exited, which can be
-    /// checked only in the same boot and pid namespace. Only then may we take the count over.
-    /// Otherwise it may belong to another running service, or to another machine with the same host
+    /// Whether the `exec` process that stored this crash count is known to have exited. That can be
+    /// checked only within the same boot and pid namespace.
+    ///
+    /// A new `exec` process continues counting from the stored number only in that case. The count
+    /// could otherwise belong to another running service, or to another machine with the same host
     /// name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
@@ -265,8 +269,9 @@ fn pid_scope() -> String {
 /// command runs with, and its health.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessReport {
-    /// The name of the reporting process, and the revision of the configuration that its command
-    /// runs with. If its health check has failed, `runs.why` has the reason.
+    /// Which process is reporting, and which revision of the configuration its command uses.
+    ///
+    /// `runs.why` has the reason for a failed health check.
     #[serde(flatten)]
     pub(crate) runs: RolloutRecord,
     pub(crate) health: ReportedHealth,

@@ -42,7 +42,8 @@ pub(crate) trait RolloutSource {
 
     fn read_lock(&mut self) -> Result<LockStatus, CliError>;
 
-    /// Reads the reports of all the rollout's processes, including those with other prefixes.
+    /// Reads the status report of every process in the rollout. If the rollout distributes several
+    /// key prefixes, the result covers all of them.
     fn read_processes(&mut self) -> Result<Vec<Written<ProcessReport>>, CliError>;
 }
 

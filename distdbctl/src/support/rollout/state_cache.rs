@@ -25,9 +25,9 @@ pub(super) enum NamedState {
     Found(PrefixState),
     /// The keys at that revision can no longer be read, because the history was compacted.
     Lost,
-    /// The record that names the revision was copied from another cluster, so the revision is
-    /// meaningless here. This shows, for example, when this cluster had a different number of keys
-    /// at that revision than the record says.
+    /// The revision is meaningless here, because the rollout's state was copied from another
+    /// cluster. One sign is that this cluster had a different number of keys at that revision than
+    /// was recorded.
     Foreign,
 }
 

@@ -14,8 +14,9 @@ pub(crate) enum RecordSubject {
 }
 
 impl RecordSubject {
-    /// Compares the keys that a rollout record refers to (`named`) with the `current` ones. `named`
-    /// is `None` if its revision is compacted, which counts as outdated.
+    /// Checks whether `named`, the configuration that was being tried or has failed, is still the
+    /// `current` one. `named` is `None` if compaction has discarded that configuration, which
+    /// counts as outdated.
     pub(super) fn of(named: Option<PrefixState>, current: &PrefixState) -> Self {
         if named.is_some_and(|state| state.is_same_as(current)) {
             Self::Current
@@ -32,15 +33,16 @@ impl RecordSubject {
 pub(crate) struct RolloutView {
     pub(crate) stored: StoredRecords,
     pub(crate) current: PrefixState,
-    /// The last version of the keys that is known to work; `None` if none is recorded, or its
-    /// revision is compacted.
+    /// The latest rolled-out configuration that is known to work. `None` if none is recorded, or if
+    /// compaction has discarded it.
     pub(crate) good: Option<PrefixState>,
     pub(crate) trying: Option<RecordSubject>,
     pub(crate) failed: Option<RecordSubject>,
     pub(crate) lock: LockStatus,
-    /// The working configuration that preceded `good`, the latest one that is marked as working. If
-    /// a restart with `good` fails after all, the mark may move back to this one. It is read only
-    /// before such a restart, and is `None` otherwise.
+    /// The configuration that was known to work before the one in `good`. If a restart with `good`
+    /// fails after all, this one may become `good` again.
+    ///
+    /// It is fetched only when a process is about to restart with `good`, and is `None` otherwise.
     pub(crate) previous_good: Option<PrefixState>,
     pub(crate) cluster_id: Option<ClusterId>,
     /// Increases whenever the cluster is replaced, as by a restore. The revisions in two views can
@@ -58,7 +60,8 @@ impl RolloutView {
     }
 
     /// Whether a starting process may assume that the current configuration works, and mark it as
-    /// such. It may if no working version is on record, and no failure of the current one.
+    /// working. That requires that no configuration is marked as working yet, and that the current
+    /// one has not failed.
     pub(crate) fn accepts_any_start(&self) -> bool {
         self.good.is_none() && self.halt().is_none()
     }

@@ -90,8 +90,8 @@ impl NodeConnection {
         }
     }
 
-    /// Like [`Self::interrupt_by`], lets Ctrl-C end a wait for a reply instead of killing the
-    /// process. But this takes effect only at the first request that may write.
+    /// Lets Ctrl-C end a wait for a reply, from the first request that may write onwards. Until
+    /// then, Ctrl-C still kills the process. To catch Ctrl-C at once, use [`Self::interrupt_by`].
     pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }
@@ -166,20 +166,19 @@ impl Channel for NodeConnection {
     }
 }
 
-/// A daemon that was started just before this command creates its socket within this time.
+/// How long to wait for a daemon's socket to appear, in case the daemon has only just been started.
 const START_MAX: Duration = Duration::from_secs(1);
 const START_POLL: Duration = Duration::from_millis(10);
 
-/// Returns the socket to connect to, normally `path`. If the `--node` is missing from the system's
-/// runtime directory but exists in the user's own, returns the socket there.
-///
-/// If the node has no directory at `path`, its daemon may just be starting. So this first waits up
-/// to [`START_MAX`] for either socket to appear.
+/// Returns the socket to connect to, normally `path`. If only the user's own runtime directory has
+/// the node that `--node` names, returns the socket there.
 fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
     static FIRST_ATTEMPT: LazyLock<Instant> = LazyLock::new(Instant::now);
     let has_directory = |socket: &Path| socket.parent().is_some_and(Path::exists);
     let private = sockets::private_instead_of(globals, path);
     let is_only_name = globals.node.len() == 1 && sockets::node_of(globals, path).is_some();
+    // If the node has no directory yet, its daemon may just be starting. Wait up to `START_MAX` for
+    // either socket to appear.
     if is_only_name && !has_directory(path) {
         let until = deadline.min(*FIRST_ATTEMPT + START_MAX);
         let has_socket = || path.exists() || private.as_ref().is_some_and(|socket| socket.exists());

@@ -7,7 +7,8 @@ use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;
 
-/// Parses a successful reply with its header; a failure becomes an error.
+/// Parses a node's reply, including its header. If the node reports a failure, returns that as the
+/// error.
 pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, CliError> {
     Ok(decode::reply(line)?)
 }

@@ -91,9 +91,12 @@ pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
 }
 
-/// Returns where the socket of the `--node` would be if this user ran that daemon privately. This
-/// is the fallback when `socket` is in the system's runtime directory, but the node has no
-/// directory there. Returns `None` in all other cases, and for root or with `--runtime-dir`.
+/// Returns the socket to try instead of `socket`, if the node that `--node` names is not in the
+/// system's runtime directory. The user may run that daemon privately, so the result is in the
+/// user's own runtime directory.
+///
+/// Returns `None` if no fallback applies. Root gets none, and neither does a command with
+/// `--runtime-dir`.
 pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option<PathBuf> {
     let node = node_of(globals, socket).filter(|_| socket.starts_with(SYSTEM))?;
     let is_given = globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty());

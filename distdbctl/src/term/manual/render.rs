@@ -9,7 +9,8 @@ use crate::term::manual::markdown::{MarkdownBlock, spans};
 /// The maximum line width, even on a wider terminal, because longer lines are hard to read.
 const WIDTH_MAX: usize = 100;
 
-/// The minimum line width, which leaves room for a list's texts beside its longest labels.
+/// The minimum line width of a manual page. It leaves room for two columns, such as flags and their
+/// descriptions.
 const WIDTH_MIN: usize = 40;
 
 /// In a two-column list, such as flags and their descriptions, the widest label that fits in the

@@ -75,8 +75,8 @@ pub(super) struct BenchLimits {
     pub(super) end: Option<Instant>,
     /// How long a client waits for an answer before it moves to the next node.
     pub(super) timeout: Duration,
-    /// Whether a request that got no answer is counted as possibly applied: `Unknown` for a
-    /// benchmark of puts, and `No` for the other operations.
+    /// How to count a request that got no answer. A put may have been applied, so this is `Unknown`
+    /// for a benchmark of puts. It is `No` for the other operations.
     pub(super) applied: Applied,
 }
 

@@ -33,7 +33,7 @@ pub(super) struct BenchWorkload {
 /// The order in which a workload visits the keys.
 #[derive(Debug)]
 enum BenchKeyOrder {
-    /// Each key once, in ascending order. Holds the number of the next key.
+    /// Visits every key exactly once, in ascending order. Holds the number of the next key.
     Each(u32),
     /// Random keys, without end. Holds the state of the random number generator, xorshift64* (Vigna
     /// 2016), which must not be zero.

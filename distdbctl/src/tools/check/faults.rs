@@ -27,7 +27,8 @@ const FAULT_PAUSE_MS: (u64, u64) = (200, 800);
 /// interval between attempts to heal a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long healing a node is retried. A node that has died is skipped at once.
+/// How long to keep retrying the request that removes a node's injected faults. A node that has
+/// died is skipped at once.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The faults that a consistency check has injected so far.

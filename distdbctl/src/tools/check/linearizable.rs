@@ -232,9 +232,9 @@ impl<'a> LinearizabilityClient<'a> {
                 Outcome::Known(Answer { returned, observed, revision })
             }
             CheckRequestOutcome::Refused(error) => {
-                // Forget the last value seen in this key, since it may be outdated. Then pause,
-                // because the node may be unhealthy. A compare-and-swap that merely failed on that
-                // outdated value needs no pause.
+                // Forget the last value seen in this key, since it may be outdated. Pause unless
+                // the refusal was just a compare-and-swap that failed on that value. Any other
+                // refusal may mean that the node is unhealthy.
                 if self.seen.remove(key).is_none() || error.exit() != CliExitCode::CONDITION_FAILED
                 {
                     run::pause();

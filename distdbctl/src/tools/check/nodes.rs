@@ -113,7 +113,8 @@ impl<R> CheckRequestOutcome<R> {
     }
 }
 
-/// One connection to each node of a check. Requests are never retried.
+/// One connection to each node of the cluster that `distdbctl check` tests. Requests are never
+/// retried.
 #[derive(Debug)]
 pub(super) struct NodeClients {
     clients: Vec<CliNodeClient>,

@@ -42,7 +42,8 @@ const FAULT_RUN_DURATION: Duration = Duration::from_secs(15);
 /// leader election, or for a briefly paused node to resume.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a cluster may take to recover after healing, as a multiple of `--timeout`.
+/// How long the cluster may take to recover after the injected faults have ended, as a multiple of
+/// `--timeout`.
 const SETTLE_TIMEOUT_FACTOR: u32 = 6;
 
 /// The longest sleep between two checks of a condition, such as a signal or the cluster's recovery.
@@ -106,7 +107,7 @@ impl CheckRun {
         })
     }
 
-    /// Fails unless the run's keys are in `mode`.
+    /// Fails unless the keys that this consistency check uses are in the replication mode `mode`.
     pub(super) fn require(&self, mode: Mode) -> Result<(), CliError> {
         if self.rule.mode() == mode {
             return Ok(());
@@ -219,7 +220,7 @@ impl CheckRun {
         Ok(())
     }
 
-    /// Deletes the run's keys. Returns whether that succeeded.
+    /// Deletes the keys that this consistency check has written. Returns whether that succeeded.
     pub(super) fn clean_up(&self) -> bool {
         let mut wire = self.wire();
         let deadline = Instant::now() + self.settle_timeout;

@@ -30,9 +30,11 @@ pub(crate) enum SshBridgeGreeting {
     Failed(String),
 }
 
-/// How long an ssh login may go on across several connection attempts, each of which times out
-/// sooner. Once one of the command's ssh connections has hung, this also becomes a hard limit for
-/// every login.
+/// How long an ssh login may take before it is abandoned.
+///
+/// If a connection attempt times out sooner, its login keeps running, and the next attempt
+/// continues it. An attempt with a longer timeout may exceed this limit, but only while no ssh
+/// connection has hung.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// An ssh connection counts as hung if, when it is dropped, a request has been unanswered for this
@@ -48,9 +50,11 @@ pub(super) struct SshProcess {
     /// Since when the node has owed us a response. Sending a line sets this if it is `None`, and
     /// receiving any data clears it.
     unanswered: Option<Instant>,
-    /// The command's total count of hung ssh connections, as of the last time that this connection
-    /// received data. If the total has grown since, this connection to the same host is presumed
-    /// hung too.
+    /// A copy of the shared counter `SshLoginsState::hangs`, taken when this connection last
+    /// received data.
+    ///
+    /// If the counter has grown since, another ssh connection has hung. All of them go to the same
+    /// host, so this one is presumed hung too.
     hangs: u32,
     /// Whether the connection seemed hung at the last read, because a liveness probe had no answer.
     pub(super) is_suspect: bool,

@@ -195,9 +195,9 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // If the reader's vector clock `past` is given, check only each client's latest write
-            // of the key within it. That suffices: the client read the key just before that write,
-            // and the check of that read has covered its earlier writes.
+            // With `past`, check only one write per client: the latest that the reader must have
+            // seen. The client's earlier writes need no check here. It read the key just before
+            // that write, and they were checked against that read.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
@@ -214,9 +214,11 @@ impl<'a> CausalChecker<'a> {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Whether `write` is accounted for by a read that returned the writes in `shown`, and so is
-    /// not lost. Follows the chains of overwrites from `write` on, including `write` itself. One of
-    /// them must reach a write in `shown`, or a deletion.
+    /// Whether a read that returned the writes in `shown` is consistent with `write`, so that
+    /// `write` is not lost.
+    ///
+    /// That is so if `write` is in `shown` or is a deletion. It is also so if such a write has
+    /// replaced `write`, directly or through other writes.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let mut open = vec![write];
         let mut met = BTreeSet::new();
