@@ -152,8 +152,10 @@ fn add_fields(json: &mut Value) {
     }
 }
 
-/// Removes the field `later` that `add_fields` inserted. Typed results drop that field when they
-/// are parsed, but results that are held as plain JSON keep it.
+/// Undoes `add_fields`, which imitates a future daemon by adding an unknown field to every object.
+///
+/// Parsing drops unknown fields from most results. But a result that is held as plain JSON keeps
+/// them, so the test must remove them itself.
 fn remove_fields(json: &mut Value) {
     for item in json.as_array_mut().into_iter().flatten() {
         remove_fields(item);

@@ -19,8 +19,8 @@ pub enum Condition {
     Revision(u64),
     /// `key KEY`: the key exists.
     Key(Key),
-    /// `stopping`: the daemon was asked to stop. It keeps serving until the notified clients have
-    /// disconnected, but only for a short time.
+    /// `stopping`: the daemon was asked to stop. It keeps serving for a short time, so that the
+    /// clients that waited for this condition can finish and disconnect.
     Stopping,
 }
 

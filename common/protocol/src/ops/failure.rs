@@ -81,8 +81,9 @@ pub enum ErrorCode {
     /// The node can't serve the request yet, for example because it is still recovering or catching
     /// up.
     NotReady,
-    /// The node is no longer a member of its cluster. It was removed, or it left because it lost
-    /// files or because another process uses its identity.
+    /// The node is no longer a member of its cluster, for example because it was removed. A node
+    /// also leaves by itself if some of its files are lost, or if another process uses its
+    /// identity.
     Removed,
     /// The node is behind: for example, it lacks writes that the client has already seen.
     Behind,

@@ -98,9 +98,12 @@ pub fn read<'a, T>(message: &'a [u8], parse: impl FnOnce(&'a [u8]) -> T) -> Resu
     }
 }
 
-/// Parses a message by calling `parse` on its JSON, without copying the raw values that follow the
-/// JSON in a binary frame ([`read`] copies them). Each such value keeps the whole frame in memory,
-/// so drop them soon. Afterwards, `message` holds only the JSON.
+/// Like [`read`], calls `parse` on the JSON of `message`, but avoids copying long values.
+///
+/// In a binary frame, long values follow the JSON as raw bytes. The result of `parse` holds them as
+/// slices of the frame's buffer. Drop them soon, because each keeps the whole frame in memory.
+///
+/// The buffer is taken out of `message`, which is left with only the JSON.
 ///
 /// # Errors
 ///

@@ -10,7 +10,7 @@ use crate::value::Value;
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// The key.
+    /// The name under which the value is stored.
     pub key: Key,
     /// The key's value, if it is UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]

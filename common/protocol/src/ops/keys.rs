@@ -31,7 +31,7 @@ request_struct! {
         lease: Option<LeaseId> = None,
         /// Attaches the key to a new lease with this TTL.
         ttl_ms: Option<u64> = None,
-        /// Returns the previous value.
+        /// If true, the reply includes the value that the key had before this put.
         previous: bool = false,
     }
 }
@@ -158,7 +158,8 @@ request_struct! {
     /// Replaces the concurrent values (siblings) of a key in causal mode with one value.
     Resolve(key: Key, value: Value) {
         /// The `context` of an earlier reply, which identifies the writes that the client has seen.
-        /// Only those of the key's concurrent values are replaced.
+        /// The request replaces only the values from those writes, and keeps the key's other
+        /// values.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -207,9 +208,9 @@ pub enum Read {
     Session,
     /// The node answers at once from its own copy, which may be out of date.
     Stale,
-    /// The read sees at least `min_revision`, a revision that the client has already seen in a
-    /// reply. If even the leader has not reached that revision, the read fails, whereas `session`
-    /// would wait.
+    /// The read sees at least the revision in the request's `min_revision`. The client must have
+    /// got that revision from an earlier reply. If even the leader has not reached it, the read
+    /// fails instead of waiting.
     Seen,
 }
 

@@ -70,8 +70,8 @@ impl LeaseShow {
     }
 }
 
-/// - `lease` (string): Required.
-/// - `start` (string): The key at which the listing of the lease's keys starts.
+/// - `lease` (string): Required. The id of the lease that this `lease_show` request asks about.
+/// - `start` (string): The reply lists the keys that are attached to the lease, from this key on.
 impl FieldGroup for LeaseShow {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let lease = from.require("lease")?;

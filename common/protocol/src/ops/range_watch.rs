@@ -24,8 +24,9 @@ request_struct! {
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
-        /// Set this when resuming a watch that has just ended. `from` may then be a revision that
-        /// was compacted recently, because the node briefly keeps such history for watches.
+        /// Set this if the watch replaces one that has just ended. It lets `from` be a revision
+        /// that was compacted recently. A node keeps compacted history for a short time, so that an
+        /// interrupted watch can resume without a gap.
         #[serde(skip)]
         continues: bool = false,
     }

@@ -90,9 +90,9 @@ pub struct Header {
     /// while the node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// In causal mode: the raft revision at which this node last saw the mode table change. That
-    /// table assigns a replication mode to each key prefix. A node that has not reached this
-    /// revision may not know yet that the key is in causal mode.
+    /// In causal mode: the raft revision at which this node last saw a prefix's replication mode
+    /// change. A client can use it to avoid outdated nodes. A node that is behind this revision may
+    /// not know yet that the key is in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modes_revision: Option<u64>,
     /// For a read: how fresh the returned state is.

@@ -119,7 +119,8 @@ macro_rules! operations {
         /// A type for each operation, which pairs its arguments with its answer: see [`Operation`].
         pub mod op {
             $(
-                /// The marker type for the client protocol's operation
+                /// A marker type that stands for one operation of the client protocol. Operation
+                /// name:
                 #[doc = concat!("`", $name, "`.")]
                 #[derive(Debug)]
                 pub enum $variant {}
@@ -260,9 +261,11 @@ macro_rules! first {
     };
 }
 
-/// Expands to just `$variable`. Other macros pass the unused `$type` because a `$(...)?` group must
-/// mention an optional metavariable. The variable then appears only for operations that have an
-/// argument type.
+/// Expands to `$variable`, and ignores `$type`.
+///
+/// It lets another macro emit a variable only if an operation has an argument type:
+/// `$(bound!(arguments $type))?`. A plain `$(arguments)?` would not compile, because Rust needs
+/// `$type` inside the group to decide whether to emit it.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -270,10 +273,13 @@ macro_rules! bound {
 }
 
 operations! {
-    // The order of these rows is a storage and wire format: the log and peer messages encode an
-    // operation as its index. Add a new operation that goes into the log after the last such row.
-    // Give it `since N` with a new cluster version (`cluster::hello::PROTOCOL`), because older
-    // members can't apply it.
+    // Don't reorder these rows: the log and peer messages encode an operation as its row's index.
+    //
+    // To add an operation that is written to the log:
+    // - Put its row after the last operation that is written to the log.
+    // - Give it `since N`, where N is a new cluster version (`cluster::hello::PROTOCOL`). Older
+    //   members can't apply it.
+
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     since 1: "put" Put(Put) -> reply::Written: Write needs Write,
@@ -375,7 +381,8 @@ operations! {
     /// Stores values in raft mode with one log entry, each at a revision of its own.
     /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
     since 2: "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
-    /// Runs a `transact` under a fencing token, or only if ranges have a given number of keys.
+    /// Runs a transaction like `transact`, with two more kinds of checks. `fence` requires a lock's
+    /// fencing token to be still valid. `counts` requires ranges to hold given numbers of keys.
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
     since 1:
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
@@ -393,8 +400,9 @@ operations! {
     /// Lists the cluster's secrets, or adds or removes one.
     /// `{"op":"secrets"}`
     since 1: "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
-    /// Creates a token with which agents (nodes that only relay requests to members) enrol in a
-    /// role. A repeated request creates another token.
+    /// Creates a token with which agents enrol. An agent is a node that only relays requests to
+    /// members. It gets the permissions that are granted to the name in `role`. Repeating the
+    /// request creates another token.
     /// `{"op":"agent_invite","role":"web","uses":10}`
     since 3 as "an agent or its role":
     "agent_invite" AgentInvite(AgentInvite) -> trust::Invited: Write needs Admin,
@@ -436,7 +444,8 @@ operations! {
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
     since 1: "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
-    /// Reads the users and roles of etcd's clients, or checks a login.
+    /// Reads the users and roles of etcd's clients, or checks a login. The field `ask` selects the
+    /// query. For example, this request lists the roles:
     /// `{"op":"etcd_auth","ask":"roles"}`
     #[serde(skip)]
     since 1: "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
@@ -660,7 +669,8 @@ pub fn unknown(op: &str) -> Failure {
         .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
 }
 
-/// Returns the example request of each operation, taken from the table's doc comments.
+/// Returns an example JSON request for each operation. The examples are extracted from this source
+/// file, where the doc comments in `operations!` contain them.
 #[cfg(test)]
 pub(super) fn examples() -> impl Iterator<Item = &'static str> {
     let lines = include_str!("request.rs").lines();

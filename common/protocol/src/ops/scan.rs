@@ -74,11 +74,12 @@ pub enum Sort {
 field_via_serde!(Sort);
 
 impl Scan {
-    /// Returns the request for the next page of this scan, if the size limit truncated its answer
-    /// `page`. Otherwise returns `None`.
+    /// Returns the request for the next page of this scan, given its answer `page`. Returns `None`
+    /// unless the size limit truncated `page`.
     ///
-    /// The old values that a put or a deletion returns in `previous` are also a page that can be
-    /// truncated. To read their rest, create a scan of the same keys and call this on it.
+    /// A put or a deletion can also return a truncated page: the old values, in its field
+    /// `previous`. To read the remaining old values, create a `Scan` of the same keys and call
+    /// `scan.rest(&previous)`.
     pub fn rest(&self, page: &Page) -> Option<Self> {
         page.cut.then(|| Self {
             limit: self.limit.saturating_sub(page.items.len() as u64),
@@ -152,7 +153,8 @@ pub struct RangeDeleted {
     /// The deleted keys with their values, if the request has `previous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Page>,
-    /// The revision of the removal; the latest if nothing was deleted.
+    /// The revision at which the keys were deleted. If no key was deleted, the store's current
+    /// revision.
     pub revision: u64,
     /// True if the request was a retry of a write that had already run, so it was not run again.
     /// Retries are recognized by the request's `request` id or idempotency key (`once`).

@@ -74,9 +74,11 @@ macro_rules! served {
     };
 }
 
-/// Expands to just `$variable`. Other macros pass the unused `$type` because a `$(...)?` group must
-/// mention an optional metavariable. The variable then appears only for operations that have an
-/// argument type.
+/// Expands to `$variable`, and ignores `$type`.
+///
+/// It lets another macro emit a variable only if an enum variant has a payload type:
+/// `$(bound!(arguments $type))?`. A plain `$(arguments)?` would not compile, because Rust needs
+/// `$type` inside the group to decide whether to emit it.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -180,8 +182,8 @@ served! {
         Sync(Sync),
     }
 
-    /// The requests that the cluster membership layer serves. `MemberRotateKey` always goes there.
-    /// `MemberRemove` and `UpgradeFinalize` do only in a cluster without a Raft log.
+    /// The requests that the cluster membership layer serves. It always serves `MemberRotateKey`.
+    /// It serves the other two only if the cluster has no Raft log.
     pub enum MembershipOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberRotateKey(&'a RotateKey),

@@ -47,14 +47,15 @@ impl Span {
         Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
     }
 
-    /// Converts a range with text bounds, which skips binary (non-text) keys, to a range with byte
-    /// bounds, which includes them. Other spans are returned unchanged.
+    /// Widens a text range so that it also covers binary (non-UTF-8) keys: turns `Span::Range` into
+    /// `Span::Bytes`. Returns any other variant unchanged.
     #[doc(hidden)]
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
-        // Clamp the byte range to the prefix that all keys of the text range share. Reusing only
-        // the bounds could be too wide: if `end` is the next valid UTF-8 string after that prefix,
-        // binary keys without the prefix can sort just below it.
+        // If all text keys in the range share a prefix, the binary keys must have it too. The
+        // bounds alone don't ensure that. For example, the range for the prefix `7f` (in hex) ends
+        // at the next character, `c2 80`. The binary key `80` is within these bounds, but lacks the
+        // prefix.
         let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
         Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
     }

@@ -119,9 +119,11 @@ pub struct Status {
     /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// How well this node keeps up with the Raft log. A node can be `stalled` here and still be
-    /// `ready`, as long as it applies log entries. Absent if there is no Raft log, or the node is
-    /// older than 0.4.0.
+    /// How well this node keeps up with the Raft log. Absent if there is no Raft log, or the node
+    /// is older than 0.4.0.
+    ///
+    /// `stalled` does not always mean that the node can't serve clients. For example, a node whose
+    /// disk hangs stays ready as long as it still applies log entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
     /// The peers that are connected, but can't store or apply Raft log entries. In the field
@@ -173,7 +175,8 @@ impl HistoryLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClockSetBack {
-    /// The first revision after the timestamps went backwards.
+    /// The revision at which the clock jumped back: its recorded time is earlier than that of the
+    /// revision before it.
     pub revision: u64,
     /// How far the timestamps went backwards, in milliseconds.
     pub by_ms: u64,

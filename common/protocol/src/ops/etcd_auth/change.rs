@@ -94,12 +94,13 @@ impl AuthChange {
     }
 }
 
-/// - `change` (string or object): Required. The change to etcd's users and roles: `disable`, or an
-///   object with one of these fields, whose own fields are in parentheses: `enable` (`secret`, 32
-///   random bytes in base64), `add_user` (`user`, a bcrypt `hash`), `set_password` (`user`, `hash`,
-///   `force`), `delete_user` (`user`), `grant_role` and `revoke_role` (`user`, `role`), `add_role`
-///   and `delete_role` (`role`), `grant_permission` (`role`, `permission`), `revoke_permission`
-///   (`role`, `key`, `range_end`).
+/// - `change` (string or object): Required. The change to etcd's users and roles. The string
+///   `disable` turns authentication off. Any other change is an object such as
+///   `{"add_role":{"role":"web"}}`. `enable` takes a `secret` of 32 random bytes in base64.
+///   `add_user` takes `user` and a bcrypt `hash`. `set_password` takes `user`, `hash` and `force`.
+///   `delete_user` takes `user`. `grant_role` and `revoke_role` take `user` and `role`. `add_role`
+///   and `delete_role` take `role`. `grant_permission` takes `role` and `permission`.
+///   `revoke_permission` takes `role`, `key` and `range_end`.
 impl FieldGroup for AuthChange {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         from.read_variant("change")?.ok_or_else(|| from.missing("change"))

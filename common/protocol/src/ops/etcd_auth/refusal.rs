@@ -19,7 +19,8 @@ macro_rules! refusals {
         }
 
         impl AuthRefusal {
-            /// Returns the refusal that caused a failure with this message, if one did.
+            /// Parses the message of a `Failure` back into an authentication refusal. Returns
+            /// `None` if the message describes some other error.
             pub fn of(message: &str) -> Option<Self> {
                 match message.strip_prefix(PREFIX)? {
                     $($text => Some(Self::$name),)*

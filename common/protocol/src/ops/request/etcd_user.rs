@@ -42,8 +42,8 @@ impl Request {
         Some(user)
     }
 
-    /// Returns whether the operation accepts the field `etcd_user`, because etcd's permissions
-    /// apply to it.
+    /// Returns whether this request may name an etcd user, in the field `etcd_user`. Only the
+    /// operations that etcd's permissions apply to may do so.
     #[rustfmt::skip] // It would take a line for each operation.
     pub(crate) fn accepts_etcd_user(&self) -> bool {
         matches!(

@@ -28,10 +28,10 @@ pub enum Need {
     Oneself,
     /// Needs the `admin` right.
     Admin,
-    /// Needs the `write` right for `distdb/client-urls`. Access rules use that name to stand for
-    /// the members' client URLs.
+    /// Setting a member's client URLs needs the `write` right for `distdb/client-urls`. Grant that
+    /// right as if `distdb/client-urls` were a key.
     Urls,
-    /// Reading etcd's users and roles needs the `admin` right. Checking a login or token needs
-    /// `read` or `write` for at least one key.
+    /// The right that a query about etcd's accounts needs depends on the query. Reading users and
+    /// roles needs `admin`. Checking a login or token needs `read` or `write` for at least one key.
     Accounts,
 }

@@ -14,7 +14,7 @@ use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
 impl Request {
-    /// Creates a `put` request without options.
+    /// Creates an unconditional `put` request, with no lease or other option.
     pub fn put(key: Key, value: Value) -> Self {
         Self::Put(Put::new(key, value))
     }
