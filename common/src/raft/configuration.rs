@@ -100,7 +100,7 @@ impl From<Configuration> for EncodedRaftConfiguration {
     }
 }
 
-/// A change from one configuration to the next.
+/// One edit of the cluster's Raft configuration, such as adding a member or promoting it to voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner.
@@ -200,7 +200,7 @@ impl Configuration {
         Some(next.with_voters_recomputed())
     }
 
-    /// The number of members.
+    /// The number of members, including those that don't vote.
     pub fn len(&self) -> usize {
         self.members.len()
     }
@@ -346,9 +346,9 @@ impl Configuration {
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         for (node, profile) in &changed {
-            // Copy a voter's `--observer` flag to its member record only when the flag changes. An
-            // operator may have promoted the member despite the flag. If every update of its
-            // settings copied the flag, the member would be demoted again.
+            // Suppose a node runs with `--observer`, but an operator has promoted it to voter
+            // anyway. An update of its zone must not get it demoted again. So apply the
+            // `--observer` flag to a voter only when the flag itself changes.
             let is_observer = profile.voting.is_observer;
             if self.is_voter(*node) && is_observer != self.profile_of(*node).voting.is_observer {
                 next.members.entry(*node).and_modify(|member| member.is_observer = is_observer);
@@ -405,7 +405,8 @@ pub struct Configurations {
 }
 
 impl Configurations {
-    /// Starts with the `configuration` in use at `index`, for a log that begins after `index`.
+    /// Creates the list of configurations for a log that begins after `index`. The list starts with
+    /// one element: `configuration`, which was in use at `index`.
     pub fn behind(index: Index, configuration: Configuration) -> Self {
         Self { all: vec![(index, configuration)] }
     }

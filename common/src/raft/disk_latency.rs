@@ -23,9 +23,9 @@ pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 /// majority of followers does. The followers' time includes the network round trip.
 const SLOW_FACTOR: u32 = 4;
 
-/// A leader transfers its leadership once its disk has been slow for this many election timeouts.
-/// Either a single sync takes that long, or a series of slow syncs does in total. The same number
-/// is also the minimum length of such a series.
+/// How long a leader tolerates its own slow disk before it transfers leadership, in election
+/// timeouts. One slow sync that lasts this long is enough. So are consecutive slow syncs that last
+/// this long in total, if there are at least `SLOW_TIMEOUTS` of them.
 const SLOW_TIMEOUTS: u32 = 3;
 
 /// The pause between two attempts at a leadership transfer that is not urgent, in election
@@ -57,7 +57,8 @@ impl<T: Copy + Ord> AckLatency<T> {
         Some(self.last)
     }
 
-    /// How long the timed entry or heartbeat has been unacknowledged; zero if none is being timed.
+    /// How long the latency measurement in progress has waited for its acknowledgement. Zero if no
+    /// measurement is in progress.
     fn pending(&self, now: Time) -> Duration {
         self.timed.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }
@@ -113,9 +114,12 @@ impl Raft {
         }
     }
 
-    /// At the leader: returns the fastest other voter, and the time that the other voters need to
-    /// store an entry on a majority. Voters that are unresponsive, stalled or short of disk space
-    /// are left out. Returns `None` if the rest are no majority.
+    /// At the leader: estimates how fast the other voters could commit an entry without this node's
+    /// disk. Returns the fastest of them, and the time until enough of them for a majority have
+    /// stored an entry.
+    ///
+    /// Ignores voters that are unresponsive, stalled or short of disk space. Returns `None` if too
+    /// few remain for a majority.
     fn fast_majority(&self, now: Time) -> Option<(NodeId, Duration)> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();

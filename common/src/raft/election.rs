@@ -148,8 +148,8 @@ impl Raft {
             self.voted_for = Some(from);
             self.unsaved.vote = true;
             self.role = RaftRole::Follower { leader: None };
-            // "... or granting vote to candidate": only a granted vote restarts the timer (Figure
-            // 2; R4).
+            // Restart the election timer only for a granted vote, not for every vote request (Raft
+            // paper, Figure 2; R4 in `spec/PROPERTIES.md`).
             self.restart_election_timer(now);
         }
         if granted && ballot == Ballot::Pre {
@@ -261,8 +261,8 @@ impl Raft {
         let last = self.log.last().index;
         let others = self.configuration().members().map(|(node, _)| node);
         let others = others.filter(|node| *node != self.config.node);
-        // Start with no record of contact with any member. The new leader does not step down for
-        // that: the voters get a whole election timeout to answer.
+        // Treat all members as not heard from yet. A leader that hears from no majority steps down,
+        // but a new leader first gives the voters a whole election timeout to answer.
         let progress: BTreeMap<_, _> =
             others.map(|node| (node, FollowerProgress::new(now, last))).collect();
         self.role = RaftRole::Leader(Box::new(LeaderState {
@@ -283,8 +283,9 @@ impl Raft {
         self.timers.cancel(RaftTimer::Election);
         self.timers.set(RaftTimer::Heartbeat, now);
         self.pass_on_absences(now, self.config.node, effects);
-        // "... by having each leader commit a blank no-op entry into the log at the start of its
-        // term" (§8; R3).
+        // Begin the term with a no-op entry. Until an entry of its own term is committed, a new
+        // leader does not know the commit index, and can't answer reads (Raft paper, §8; R3 in
+        // `spec/PROPERTIES.md`).
         self.append(Entry { term: self.term, payload: Payload::Noop });
     }
 

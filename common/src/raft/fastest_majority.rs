@@ -13,9 +13,9 @@ use crate::raft::progress::ReplicationPace;
 use crate::raft::{Raft, RaftRole, RaftTimer};
 use crate::time::Time;
 
-/// A leader counts as busy once it has sent a member this many messages since the last heartbeat.
-/// It then batches further entries for that member, unless the member is in the fastest majority of
-/// voters.
+/// How many messages the leader sends to one member between two heartbeats before it starts to
+/// batch that member's entries. The fastest voters are exempt from batching, because commits wait
+/// for them.
 pub(super) const BUSY_MESSAGES: u32 = 8;
 
 /// A busy leader sends new entries at once only to the fastest majority of voters. The other

@@ -161,7 +161,10 @@ impl Raft {
         self.supports(member, VERSION)
     }
 
-    /// Whether a member is this node, or is connected and supports `version`, which is 3 or later.
+    /// Whether `member` is connected and its release supports the cluster version `version`. Always
+    /// true for this node itself.
+    ///
+    /// `version` must be at least 3, because the versions of older peers are not tracked here.
     pub(super) fn supports(&self, member: NodeId, version: u32) -> bool {
         member == self.config.node || self.health.exchange.version_of(member) >= Some(version)
     }
@@ -206,9 +209,9 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            // While the configuration does not record this node's `--observer` flag, the node may
-            // have to report "catching up" at best. That keeps the leader from promoting it,
-            // because only members that have caught up are promoted.
+            // A node that runs with `--observer` must not be promoted, but the leader may not know
+            // of the flag yet. The leader promotes only members that have caught up. So to avoid
+            // promotion, report "catching up" instead of "caught up".
             let least = if self.avoids_promotion() {
                 MemberProgress::CatchingUp
             } else {

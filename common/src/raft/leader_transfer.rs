@@ -20,8 +20,8 @@ const DELAYS_MAX: u32 = 3;
 #[derive(Debug)]
 pub(super) struct LeaderTransfer {
     target: NodeId,
-    /// "If leadership transfer does not complete after about an election timeout, the prior leader
-    /// aborts the transfer and resumes accepting client requests."
+    /// When the leader aborts this transfer and accepts client requests again. That is about an
+    /// election timeout after the start (Raft thesis §3.10), plus extra time for a slow target.
     deadline: Time,
     is_target_notified: bool,
 }

@@ -16,7 +16,7 @@ pub struct Entry {
     pub payload: Payload,
 }
 
-/// The content of an entry.
+/// What a Raft log entry carries: a command, a new cluster configuration, or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
     /// An empty entry. A leader begins its term with one, so that it can commit the entries of
@@ -91,7 +91,8 @@ impl Log {
         self.base
     }
 
-    /// The id of the last entry, or the base if the log is empty.
+    /// The id of the log's last entry. If no entries are in memory, it is the id of the last entry
+    /// that was compacted away.
     pub fn last(&self) -> EntryId {
         let index = Index(self.base.index.0 + self.entries.len() as u64);
         EntryId { term: self.entries.back().map_or(self.base.term, |last| last.entry.term), index }
@@ -107,7 +108,8 @@ impl Log {
         self.entries.back().map_or(self.start, |last| last.end) - self.bytes_up_to(index)
     }
 
-    /// The size of the entries up to `index`, including all that were dropped.
+    /// The total size in bytes of the log entries up to `index`. Entries that were compacted out of
+    /// memory still count.
     pub(super) fn bytes_up_to(&self, index: Index) -> u64 {
         self.position(index.min(self.last().index)).map_or(self.start, |at| self.entries[at].end)
     }
@@ -130,7 +132,8 @@ impl Log {
         self.get(index).map(|entry| entry.term)
     }
 
-    /// The id of the entry at `index`, if that entry is in memory or is the base.
+    /// The id (term and index) of the entry at `index`. It is known for the entries in memory, and
+    /// for the last entry that was compacted away. `None` for any other index.
     pub fn id_at(&self, index: Index) -> Option<EntryId> {
         self.term_at(index).map(|term| EntryId { term, index })
     }

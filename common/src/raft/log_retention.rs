@@ -35,9 +35,9 @@ impl Raft {
             .map(|(_, at)| at)
             .collect();
         if let RaftRole::Leader(leader) = &self.role {
-            // Keep entries for the members that are not stalled. Also keep them for a member that
-            // is loading a snapshot: it gets no entries during that time, so it may wrongly report
-            // that it is stalled.
+            // Keep entries in the leader's memory for each member that is not stalled. A member
+            // that is loading a snapshot may call itself stalled, only because no entries reach it
+            // meanwhile. It will need them next, so keep its entries too.
             let members = leader.progress.iter().filter(|(id, progress)| {
                 advances(**id) || progress.is_taking_snapshot() && self.is_connected(**id)
             });
@@ -54,9 +54,11 @@ impl Raft {
     /// The most bytes of log entries that are kept in memory for a member that is catching up:
     /// about 1.5 times the size of a snapshot, if memory allows.
     ///
-    /// After a snapshot, a member needs the entries that were written during its transfer. On a
-    /// slow link, these may be almost as large as the snapshot. The other 0.5 is for the entries
-    /// written while the snapshot is saved and loaded.
+    /// After a snapshot, the member needs all entries that were written in the meantime. The limit
+    /// allows for:
+    ///
+    /// - one snapshot's size, for entries written during the transfer over a slow link;
+    /// - half a snapshot's size, for entries written while the snapshot is saved and loaded.
     fn retained_bytes_max(&self) -> u64 {
         let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);

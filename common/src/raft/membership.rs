@@ -96,12 +96,13 @@ impl Raft {
         id
     }
 
-    /// Proposes to ban `node`, which some members treat as a member although it is not in the Raft
-    /// configuration. For example, a removed member has introduced `node` to a member that did not
-    /// know of the removal.
+    /// Proposes to ban `node`, which gossip lists as a member although the Raft configuration does
+    /// not. A removed member can forge such a listing, by gossiping to a peer that has not heard of
+    /// the removal.
     ///
-    /// This can't ban a real member. If one is missing from this leader's log, a newer leader has
-    /// added it, so this leader can't commit anything.
+    /// A real member is never banned by mistake. Suppose `node` is real, but missing from this
+    /// leader's log. Then a newer leader has added it, so this leader is deposed and can't commit
+    /// the ban.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
         if self.configuration().get(node).is_none()
             && self.check_change().is_ok()
@@ -165,9 +166,9 @@ impl Raft {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
         self.review_placement();
-        // Notify the removed nodes, which then shut down permanently. They must not do so before
-        // the removal is durable. If this node is the only voter, `when` therefore holds the
-        // message back until its disk has synced.
+        // Notify the removed nodes. They then shut down for good, so the removal must be durable
+        // first. A sole voter can commit the removal before its own disk sync has finished. In that
+        // case the caller sets `when` to delay the message until after the sync.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
             self.send_if_connected(*node, Message::Removed, when, effects);
         }

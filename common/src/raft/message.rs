@@ -160,8 +160,10 @@ impl HealthReport {
 pub struct Impairments {
     /// Whether the member's syncs take longer than a second.
     pub(super) is_disk_slow: bool,
-    /// The members to which the sender of this report has no connection. Lists only voters, and
-    /// non-voters that could be promoted. Empty if the sender is the leader or a non-voter.
+    /// The members to which the sender of this report has no connection. The leader uses this to
+    /// choose well-connected voters. So the list covers only current and possible future voters.
+    ///
+    /// Only a voter that is not the leader fills in the list.
     pub(super) unreached: Vec<NodeId>,
 }
 
@@ -213,9 +215,11 @@ pub struct Append {
     /// follower echoes it, so that the leader can confirm its leadership for linearizable reads
     /// (thesis §6.4).
     pub round: u64,
-    /// Whether the leader and a majority have disk space for writes. If false, a member with a full
-    /// disk stores these entries in its emergency reserve, because the majority may need that
-    /// member.
+    /// Whether the leader and a majority have disk space for writes.
+    ///
+    /// It tells a receiver with a full disk what to do with `entries`. If true, it rejects them,
+    /// because a majority exists without it. If false, the commit may depend on this receiver, so
+    /// it stores them in its emergency disk reserve.
     ///
     /// Don't rename this field or [`Appended::room`]: they are released API, and Rust has no
     /// aliases for fields.

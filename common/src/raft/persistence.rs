@@ -93,8 +93,9 @@ impl Raft {
         self.has_writer && self.unsynced_bytes() >= UNSYNCED_BYTES_MAX as u64
     }
 
-    /// Forces the next write to the write-ahead log, so that the commit index is saved even if
-    /// nothing else has changed.
+    /// Makes the next `save` write a record to the write-ahead log even if nothing else has
+    /// changed, so that the commit index reaches the disk. The flag `unsaved.vote` requests such a
+    /// record, which holds the term, the vote and the commit index.
     pub(crate) fn save_commit(&mut self) {
         self.unsaved.vote = true;
     }
@@ -123,12 +124,14 @@ impl Raft {
         self.is_term_durable() && self.saved.voted_for == self.voted_for
     }
 
-    /// Returns the disk sync after which this node's Raft state is durable. Messages and replies
-    /// that rely on that state must wait for it. Call this after a flush; `is_postponed` means that
-    /// the flush could not save, because an earlier sync was still running.
+    /// Returns the disk sync that outgoing messages and replies must wait for, so that the Raft
+    /// state they rely on is durable. Call it after `flush`, which ends each batch of events and
+    /// saves that state.
     ///
-    /// If `is_postponed` is false, unsaved changes are ignored. The flush made them after saving,
-    /// and none of its messages relies on them.
+    /// - If an earlier sync kept `flush` from saving (`is_postponed`), any unsaved changes need the
+    ///   next sync.
+    /// - Otherwise the running sync, if any, is enough. Changes that `flush` made after saving
+    ///   don't matter, because none of its messages relies on them.
     pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -218,8 +221,9 @@ impl Raft {
         }
     }
 
-    /// Panics if the state in memory contradicts what was saved, or has a change that no save
-    /// would write.
+    /// Panics if the Raft state in memory contradicts what was saved to disk. Also panics if a new
+    /// term, vote or entry is neither written nor marked as unsaved, since it would never reach the
+    /// disk.
     pub(super) fn check_persistence(&self) {
         let written = self.syncing.map_or(self.saved, |sync| sync.saved);
         for earlier in [self.saved, written] {

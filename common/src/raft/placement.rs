@@ -33,9 +33,11 @@ use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// Before it changes the voters, the leader tests the members' disks by waiting until they store a
-/// log entry. A test expires after this time, and is repeated with a newer entry. That is enough
-/// for a working disk, which needs at most two syncs, each shorter than [`HANG_TIME`].
+/// How long members get to store a test entry, with which the leader checks their disks before it
+/// changes the voters. After this time, the test is repeated with a newer entry.
+///
+/// A working disk passes in time. It must finish the running sync and then sync the entry, and each
+/// takes less than [`HANG_TIME`].
 const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
 
 /// The state that every member keeps for the autopilot.
@@ -64,10 +66,11 @@ pub(super) struct Steering {
     committed: (Index, Time),
     /// The observers that are to be promoted.
     pub(super) successors: Vec<NodeId>,
-    /// The observer that this leader meant to promote when it last demoted a voter to make way.
+    /// The observer that is meant to replace the voter that this leader last demoted. The demotion
+    /// and the promotion are separate log entries, so the choice is remembered in between.
     tried_successor: Option<NodeId>,
-    /// Whether some voters are delaying their shutdown until other members have replaced them as
-    /// voters.
+    /// Whether promoting an observer is urgent, because voters are waiting to be replaced before
+    /// they shut down. If so, observers get less time to prove that their disks work.
     pub(super) is_hurried: bool,
 }
 
@@ -114,10 +117,11 @@ impl Raft {
         successors_in_time(&self.facts(now, members)).any(|successor| successor.zone == zone)
     }
 
-    /// Keeps a voter's position free for its replacement, a new node that joins under the same
-    /// name. Called when the configuration at `index` is applied; has an effect only if that
-    /// configuration removes such a voter. `joining_as` returns the nodes that have asked to join
-    /// under a given name.
+    /// Keeps a removed voter's place free if a new node is joining under the same name to replace
+    /// it. Otherwise an observer would be promoted first, and take the place.
+    ///
+    /// Call this whenever a configuration is applied; `index` is its log index. `joining_as`
+    /// returns the nodes that have asked to join under a given name.
     pub(crate) fn reserve_seat(
         &mut self,
         now: Time,
@@ -176,9 +180,11 @@ impl Raft {
         step
     }
 
-    /// Chooses a log entry that members must store, to prove that their disks work, before the
-    /// leader changes the voters. Uses the last entry if it is recent, or else appends a no-op.
-    /// Returns `false` if an entry is already chosen, or the disks have no space.
+    /// Starts a test of the members' disks, which must precede a change of the voters. A member
+    /// passes by storing a chosen log entry.
+    ///
+    /// Returns whether a test was started. None is started while another is running, or if the
+    /// disks have no space.
     fn begin_trial(&mut self, now: Time, effects: &mut Effects) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let has_space = self.check_reserves(now, self.configuration()).is_ok();
@@ -186,6 +192,8 @@ impl Raft {
             return false;
         }
         let last = self.log.last().index;
+        // Having stored an old entry says nothing about a disk's state now. So test with the last
+        // entry only if it is recent, and otherwise append a no-op.
         let is_recent = self.commit_index < last
             || now.since(leader.steering.committed.1) <= self.config.election_timeout;
         let entry = if is_recent { last } else { self.append_trial(effects) };
@@ -217,8 +225,9 @@ impl Raft {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let steering = &mut leader.steering;
         steering.tried_successor = steering.successors.first().copied();
-        // Before an observer is promoted in place of the demoted voter, it must store a recent log
-        // entry, to prove that its disk works. Use the entry just appended for that test.
+        // `voter` is demoted now, and an observer will be promoted in its place. That observer must
+        // first prove that its disk works, by storing a new log entry. Use the demotion's entry for
+        // that test.
         steering.trial = Some((self.log.last().index, now));
     }
 

@@ -34,11 +34,15 @@ pub(super) struct FollowerProgress {
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
     pub(super) delay: AckLatency,
-    /// The sequence number of the leader's latest heartbeat at the time when `match_index` last
-    /// grew. Used to recognize rejections that are older than that.
+    /// The leader's heartbeat number at the moment when `match_index` last grew.
+    ///
+    /// A member that rejects an `Append` echoes the latest heartbeat number that it has seen. If
+    /// that number is no higher than this one, the rejection may just be a delayed message.
     pub(super) last_match_round: u64,
-    /// The sequence number of the leader's latest heartbeat at the time when the member last
-    /// confirmed a snapshot. Used to recognize rejections that may be older than that snapshot.
+    /// The leader's heartbeat number at the moment when the member last confirmed a snapshot.
+    ///
+    /// A member that rejects an `Append` echoes the latest heartbeat number that it has seen. If
+    /// that number is no higher than this one, the rejection may predate the snapshot.
     pub(super) last_snapshot_round: Option<u64>,
     /// The last entry in the snapshot that was last sent to the member.
     snapshot_index: Index,
@@ -170,8 +174,8 @@ impl FollowerProgress {
         self.in_flight_bytes = 0;
     }
 
-    /// Sets which member relays the log to this one; `None` means that the leader sends it
-    /// directly. Returns whether the source has changed.
+    /// At the leader: records that this follower gets its entries from the member `feeder`, or
+    /// directly from the leader if `feeder` is `None`. Returns whether that is a change.
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) -> bool {
         let was_fed = self.pace == ReplicationPace::Fed;
         if feeder == self.feed.feeder && feeder.is_some() == was_fed {
@@ -250,9 +254,12 @@ impl FollowerProgress {
         is_new
     }
 
-    /// Called when the member's match index has grown. Remembers `round`, the leader's current
-    /// heartbeat number. Also measures how fast the member receives entries, unless its health
-    /// report (`reported`) says that it has caught up.
+    /// Updates the leader's records after the member's match index has grown.
+    ///
+    /// - Saves the leader's heartbeat number `round`, by which delayed rejections of older `Append`
+    ///   messages are recognized later.
+    /// - Measures how fast the member receives entries, unless it has `reported` that it has caught
+    ///   up.
     pub(super) fn on_advanced(
         &mut self,
         now: Time,
@@ -298,12 +305,12 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether the member may have sent a rejection before it installed its last snapshot, judging
-    /// by the rejection's heartbeat number `round`. Snapshots are confirmed on a separate
-    /// connection, so an old rejection can arrive after the confirmation.
+    /// Whether the member may have rejected an `Append` before it installed its last snapshot,
+    /// which makes the rejection obsolete. `round` is the heartbeat number in the rejection.
     ///
-    /// Ignoring such a rejection is safe: if the logs still conflict, the member rejects the next
-    /// heartbeat too.
+    /// Such a rejection can arrive late, because the snapshot's confirmation uses another
+    /// connection and can overtake it. Ignoring it is safe: if the logs still conflict, the member
+    /// rejects the next heartbeat too.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
         self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }

@@ -19,7 +19,8 @@ pub struct Record {
     pub tail: Option<Tail>,
 }
 
-/// A change at the end of the log.
+/// The Raft log entries in one write-ahead log record. They are appended after the entry `prev`,
+/// and replace any entries that followed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
     /// The id of the entry just before `entries`. On replay, the log is truncated after it, and

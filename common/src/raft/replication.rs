@@ -109,9 +109,12 @@ impl Raft {
         }
     }
 
-    /// Sends the member `to` the entries and the heartbeat that it lacks, or starts a snapshot
-    /// transfer. Returns true if the member has not been sent the latest commit index, which may be
-    /// delayed to save a message.
+    /// Sends the member `to` its next entries, or starts a snapshot transfer. Also sends it a
+    /// heartbeat if one is due.
+    ///
+    /// Returns true if the member has yet to be told the latest commit index. The leader waits a
+    /// moment with that, so that it can go out with the next entries instead of in a message of its
+    /// own.
     fn replicate_to(
         &mut self,
         now: Time,
@@ -143,9 +146,9 @@ impl Raft {
             && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
             progress.begin_snapshot(self.snapshots.index);
-            // Keep the entries after the snapshot in memory, because the member needs them next.
-            // Entries up to `stored_by_all` may be dropped, and that index can be too high if it
-            // was computed before this member joined.
+            // The member will need the entries after the snapshot, so they must stay in memory. But
+            // entries up to `stored_by_all` may be dropped. If the member has just joined, that
+            // index was computed without it, and may be past the snapshot. So lower it.
             self.stored_by_all = self.stored_by_all.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
@@ -256,8 +259,11 @@ impl Raft {
     }
 
     /// Advances the commit index to the last entry that a majority has on disk, if that entry is of
-    /// the current term (Raft §5.4.2, Figure 8; R2). That commits all earlier entries too. Spec:
-    /// AdvanceCommit.
+    /// the current term. That commits all earlier entries too.
+    ///
+    /// A majority is not enough for an entry of an older term, which could still be overwritten
+    /// (Raft paper, §5.4.2 and Figure 8; R2 in `spec/PROPERTIES.md`). This function is the action
+    /// `AdvanceCommit` in `spec/Raft.tla`.
     pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendTiming) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let node = self.config.node;

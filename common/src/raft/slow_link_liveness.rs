@@ -16,13 +16,15 @@ use crate::time::Time;
 /// long message." No real log gets this long. Older leaders ignore it, like any match index beyond
 /// their log.
 ///
-/// The follower can't send its real match index instead: the leader would take that as the answer
-/// to the `Append` in transit, and stop searching for where the logs match.
+/// The real match index would be misread. Suppose the leader has sent an `Append` to test where the
+/// logs match. It would take a real index as the answer to that test, and end its search too early.
 pub(super) const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
 
-/// A special match index in `Appended` that means "I no longer lead". A former leader sends it in
-/// reply to [`STILL_RECEIVING`], a follower's sign of life during a long message, so that the
-/// follower stops following it.
+/// A special match index in `Appended` that means "I no longer lead".
+///
+/// Suppose a leader steps down while a follower is receiving a long message. The follower keeps
+/// sending it [`STILL_RECEIVING`] as a sign of life. The former leader replies with this value, so
+/// that the follower stops following it.
 const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
 
 impl Raft {
@@ -48,10 +50,12 @@ impl Raft {
         self.send_special_outcome(leader, self.term, STILL_RECEIVING, effects);
     }
 
-    /// Handles an `Appended` at a node that does not lead. Only two special outcomes matter:
+    /// Handles an `Appended` message at a node that is not the leader. Such a message is ignored,
+    /// unless it belongs to this exchange between a follower and a leader that has stepped down:
     ///
-    /// - `STILL_RECEIVING`: the sender thinks that this node still leads. Reply with `NOT_LEADING`.
-    /// - `NOT_LEADING` from this node's leader: it has stepped down, so stop following it.
+    /// 1. The follower sends `STILL_RECEIVING`, its sign of life during a long message.
+    /// 2. The former leader replies with `NOT_LEADING`.
+    /// 3. The follower stops following it.
     pub(super) fn on_stray_answer(
         &mut self,
         from: NodeId,

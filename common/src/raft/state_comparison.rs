@@ -94,10 +94,13 @@ impl Raft {
         self.machine = machine;
     }
 
-    /// Returns the log index and state machine hash that this follower reports to the leader, to
-    /// detect divergence. The leader must know its own hash at that index. So this is the current
-    /// index only if the leader is idle (`is_idle`), and otherwise the last of the fixed indexes at
-    /// which all nodes record their hash.
+    /// Returns a log index and this follower's state hash at that index. The leader compares that
+    /// hash with its own, to detect divergence.
+    ///
+    /// The leader knows its own hash only at its current index, and at each multiple of
+    /// `CHECKPOINT_EVERY`. An idle leader (`is_idle`) is probably at the same index as this
+    /// follower, so the current hash is returned. A busy leader has moved on, so the hash at the
+    /// last such multiple is returned.
     pub(super) fn checkpoint(&self, is_idle: bool) -> Option<(Index, u64)> {
         if is_idle {
             Some((self.last_applied, self.machine.hash))

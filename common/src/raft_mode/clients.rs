@@ -235,7 +235,8 @@ impl ClientRequests {
         self.requests.needs_routing()
     }
 
-    /// Makes the next flush route the waiting requests again.
+    /// Schedules another attempt to send the queued client requests to the leader. The attempt is
+    /// made at the end of the current batch of events.
     pub(super) fn wake(&mut self) {
         self.requests.wake();
     }
@@ -527,7 +528,8 @@ impl ClientRequests {
             }
             other => match other.into_reply(duplicate) {
                 Some(reply) => self.succeed(id, reply, out),
-                // Only a faulty leader answers a client's write with such an outcome.
+                // The remaining outcomes have no client reply. Only a faulty leader answers a
+                // client's write with one of them.
                 None => self.fail(id, leader_lost(), out),
             },
         }
@@ -557,9 +559,10 @@ impl ClientRequests {
         }
     }
 
-    /// Executes a read, now that this node's state is recent enough for it. A blocking read keeps
-    /// waiting if its event has not happened yet: a lock changing hands, or a change of key modes
-    /// being decided.
+    /// Executes a read, now that this node's state is recent enough for it.
+    ///
+    /// Two kinds of reads may be put back to wait longer. One waits for a lock to get a new holder.
+    /// The other waits for a change of a prefix's replication mode to succeed or fail.
     fn read_now(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
@@ -578,9 +581,9 @@ impl ClientRequests {
         let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
         match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
             Ok(()) => self.executor.read(id, query, pending.form, header, out),
-            // This request began as a write (of key modes or access rules), and only the read that
-            // confirms it has failed. The write may have taken effect, so report its outcome as
-            // unknown.
+            // After a write of replication modes or access rules, `read_back` runs a read to
+            // confirm that the change is in effect on this node. Here only that read has failed.
+            // The write may have taken effect, so report its outcome as unknown.
             Err(failure) if pending.may_be_applied() => {
                 out.answer(id, header, Err(Failure { applied: Some(Applied::Unknown), ..failure }));
             }

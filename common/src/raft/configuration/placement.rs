@@ -10,7 +10,7 @@ use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId};
 
 /// An upper bound on the encoded size of one member's id and profile (settings such as its zone).
-/// Size estimates add it once more, to cover the other fields of [`VoterPlacement`].
+/// The fields of [`VoterPlacement`] other than `profiles` also fit into this many bytes together.
 pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
 
 /// An upper bound on the encoded size of one member's id and voting settings.
@@ -111,9 +111,9 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                // In the binary format, a member with voting settings must also have an entry in
-                // `profiles`, because the encoder always writes one. If we added the missing entry,
-                // the configuration would grow when encoded again. JSON input may omit it.
+                // Reject binary input that has voting settings for a member, but no profile. Our
+                // encoder never writes that. Adding a default profile would make the message larger
+                // than it was on arrival when it is encoded again. JSON input may omit the profile.
                 if self.is_binary && !placement.profiles.contains_key(&node) {
                     return Err(missing("profile"));
                 }

@@ -27,8 +27,11 @@ const LAG_MAX: Duration = HANG_TIME;
 /// keeps its state from flapping.
 const CAUGHT_UP_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// How long a disk may delay committed entries before the node counts as unable to apply them.
-/// Applies to a full disk, and is the minimum for a slow sync.
+/// How long a disk problem is tolerated. It is used in two checks:
+///
+/// - A node with a full disk counts as stuck once it has applied no committed entries for this
+///   long.
+/// - A disk sync never counts as unusually slow before it has run for this long.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
 
 /// A healthy node stores and applies an entry within this time.
@@ -42,7 +45,7 @@ const BACKLOG_READ_TIME: Duration = Duration::from_millis(400);
 /// takes one sample after each batch of events.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ApplyProgressSample {
-    /// The term of the leader, if one is known.
+    /// The current term, if this node knows who leads in it. `None` while it knows of no leader.
     pub(super) led_in: Option<Term>,
     /// The commit index, according to the leader's last message.
     pub(super) committed: Index,
@@ -199,9 +202,12 @@ impl FollowerLagGauge {
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
         self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
-        // After the process was suspended, don't trust the leader's heartbeats at first: they may
-        // have waited in the socket, and carry an old commit index. If the leader is lost soon
-        // after resuming, assume that it was already lost during the suspension.
+        // A process that has just resumed from a suspension may have missed commits. Treat it as
+        // still cut off from the cluster (`was_away`) in two cases:
+        //
+        // - It is still reading the heartbeats queued in its sockets, whose commit index may be
+        //   old.
+        // - It has no leader. The leader was then probably lost during the suspension.
         let was_away = self
             .resumed
             .is_some_and(|at| now.since(at) < BACKLOG_READ_TIME || sample.led_in.is_none());
@@ -242,8 +248,9 @@ impl FollowerLagGauge {
     fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
         let position = sample.applied.min(sample.stored);
         let committed = self.committed.1;
-        // If the node has just been without a leader, count that time as lag too: other members may
-        // have been committing entries throughout.
+        // Start a lag measurement if none is running: it times how long the node takes to reach the
+        // current commit index. If the node has just been without a leader, backdate the start to
+        // when it lost the leader. The other members may have been committing ever since.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));
         // Don't count the time of two disk syncs as lag: even on a healthy node, an entry waits for

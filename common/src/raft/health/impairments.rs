@@ -67,8 +67,10 @@ impl Raft {
     }
 
     /// Whether this node's disk may be hanging: the node is stalled, or a sync has taken half of
-    /// [`HANG_TIME`]. A node with a hung disk starts to lose its connections at about that time, so
-    /// it should not blame its peers for that.
+    /// [`HANG_TIME`].
+    ///
+    /// A hung disk makes a node drop healthy connections after about that time. So while this is
+    /// true, a lost connection is not counted as a failure of the peer.
     pub(in crate::raft) fn may_hang(&self, now: Time) -> bool {
         self.health.gauge.progress() == MemberProgress::Stalled
             || self.health.gauge.sync_time(now) >= HANG_TIME / 2

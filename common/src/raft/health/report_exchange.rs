@@ -17,13 +17,16 @@ use crate::time::Time;
 /// the cluster.
 const REPEAT_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// The lower bound on the member count when computing how often a health report is resent. It keeps
-/// small clusters from resending more than once a second.
+/// An unhealthy node resends its health report every
+/// `REPEAT_PER_MEMBER * max(members, MEMBERS_MIN)`. This minimum keeps a small cluster from
+/// resending more than once a second.
 const MEMBERS_MIN: u32 = 10;
 
-/// An unhealthy peer resends its health report periodically. If this many reports in a row fail to
-/// arrive, the peer counts as healthy again. It can't be dead, because its connection would have
-/// been closed by then.
+/// A peer's report of a problem expires after this many resend intervals without a repetition.
+///
+/// A peer repeats its report for as long as the problem lasts. So silence means that it has
+/// recovered, and that the message saying so was lost. A crash is detected separately: it closes
+/// the connection before the report expires.
 const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
@@ -87,8 +90,8 @@ impl HealthReportExchange {
         self.peers.get(&peer).copied()
     }
 
-    /// The report of `peer`. A peer that has reported no problem counts as healthy, and so does one
-    /// whose version has no reports.
+    /// The current health report of `peer`. Defaults to "healthy" if the peer has reported no
+    /// problem, or if its release is too old to send reports.
     pub(super) fn of(&self, peer: NodeId) -> HealthReport {
         self.received.get(&peer).map_or(HealthReport::SOUND, |dated| dated.report)
     }
@@ -111,9 +114,11 @@ impl HealthReportExchange {
         expired.map(|(peer, _)| peer).collect()
     }
 
-    /// Returns the peers to which this node's health report `own` must be sent now, and records it
-    /// as sent. All peers get a changed report, and the periodic repetition of an unhealthy one.
-    /// Otherwise only newly connected peers get it.
+    /// Returns the peers that must be sent this node's health report `own` now, and records the
+    /// report as sent.
+    ///
+    /// That is all peers if the report has changed, or if it reports a problem and is due to be
+    /// repeated. Otherwise it is only the newly connected peers.
     pub(super) fn due(
         &mut self,
         now: Time,

@@ -8,11 +8,11 @@ use crate::raft::disk_latency::AckLatency;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The duration, in election timeouts, of two measures that the leader takes when a member lags:
+/// For this many election timeouts after a member has lagged, it is not chosen to relay the log to
+/// observers.
 ///
-/// - The member is not chosen to relay the log to observers.
-/// - If it is an observer and has made no progress for an election timeout, it gets its entries
-///   directly from the leader.
+/// The same period applies to an observer that got stuck on relayed entries. For that long, the
+/// leader sends it the entries directly.
 const PROBATION_TIMEOUTS: u32 = 20;
 
 /// If a member has failed to relay the log to an observer, the leader does not pair the two again
@@ -23,12 +23,11 @@ const AVOIDED_TIMEOUTS: u32 = 60;
 /// observer directly. The fault is then probably the observer's own.
 const AVOIDED_MAX: usize = 3;
 
-/// A member that relays the log to an observer counts as congested if its round trips to the leader
-/// keep taking this much longer than usual. A full router queue adds more delay than this.
-///
-/// To rule out that the observer's link is the slow one, the member's extra delay must also be
-/// [`CONGESTED_FACTOR`] times the observer's.
+/// A member's link counts as congested if its round trips to the leader keep taking at least this
+/// much longer than usual. A full router queue would add more delay than this.
 const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
+/// A member is blamed for relaying the log slowly only if its round trips have slowed down this
+/// many times as much as the observer's. Otherwise the observer's own link may be the slow one.
 const CONGESTED_FACTOR: u32 = 4;
 
 /// The leader keeps a baseline of each member's round-trip time, to detect congestion. Each sample
@@ -110,17 +109,22 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Whether this member's congested link is the reason why `observer` gets relayed entries
-    /// slowly. True if this member's round trips to the leader are slower than usual, and the
-    /// observer's are much less affected.
+    /// At the leader: whether the member `self`, which relays the log to `observer`, is slowing
+    /// that transfer down with a congested link.
+    ///
+    /// The leader measures its round-trip time to each of the two. The member is to blame if its
+    /// time has risen well above normal, and the observer's has risen much less.
     pub(in crate::raft) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
         let own = observer.round_trip.at(now).saturating_sub(observer.usual.unwrap_or_default());
         self.lateness.iter().all(|late| *late >= CONGESTED_TIME_MIN.max(own * CONGESTED_FACTOR))
     }
 
     /// Makes the leader pick another member to relay the log to this observer, because the current
-    /// one has a congested link. Does nothing if the match index `matched` has not changed since
-    /// the last such switch: each switch restarts the message in transit, so it might never arrive.
+    /// one has a congested link.
+    ///
+    /// Switches at most once for each value of `matched`, the observer's match index. A switch
+    /// restarts the transfer in progress, so repeated switches could keep a long message from ever
+    /// arriving.
     pub(in crate::raft) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
         if let Some(feeder) = self.feeder
             && self.moved_at.replace(matched) != Some(matched)
@@ -157,9 +161,11 @@ impl ObserverFeedStatus {
         }
     }
 
-    /// Expires the list of members that may not relay the log to this observer because they have
-    /// failed at it. The list is cleared some time after the last failure. A member that is down is
-    /// removed at once, because the outage explains its failure.
+    /// Gives members that failed to relay the log to this observer another chance, by taking them
+    /// off the `avoided` list.
+    ///
+    /// The whole list is cleared some time after the last failure. A member that is down comes off
+    /// the list at once. Its failure was due to the outage, so it may relay again when it is back.
     pub(in crate::raft) fn expire_avoided_feeders(
         &mut self,
         now: Time,

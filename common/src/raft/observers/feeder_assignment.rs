@@ -67,9 +67,12 @@ impl ObserverFeederAssignment {
 }
 
 impl Raft {
-    /// Decides which member relays the log to which observer. The leader calls this at each
-    /// heartbeat. It also asks some observers for their match index, and periodically sends a
-    /// heartbeat for the members to pass on to their observers.
+    /// At each heartbeat of the leader: maintains the tree in which members relay the log to
+    /// observers.
+    ///
+    /// 1. Chooses the member from which each observer gets its entries.
+    /// 2. Asks some observers for their match index, to find out whether they keep up.
+    /// 3. Periodically sends a heartbeat down the tree.
     pub(in crate::raft) fn assign_feeders(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         if !self.leads() || members.len() == members.voters().count() {
@@ -82,8 +85,9 @@ impl Raft {
         let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
         let polls = self.choose_polls(is_relayed);
         if is_relayed || !polls.is_empty() {
-            // Advance the heartbeat's sequence number first: observers neither answer nor relay a
-            // heartbeat whose number they have already seen.
+            // The polls and the relayed heartbeat below carry the leader's heartbeat number, which
+            // `begin_due_round` increments. Do that first, because observers neither answer nor
+            // relay a number that they have already seen.
             self.begin_due_round();
             self.poll(now, &polls, effects);
         }
@@ -96,9 +100,10 @@ impl Raft {
         }
     }
 
-    /// At the leader: updates which members lag. Also lets members relay the log again once their
-    /// failures to do so have expired. Returns the commit index as it was at the previous
-    /// heartbeat.
+    /// At each heartbeat of the leader: updates the records that decide which members may relay the
+    /// log to observers. Marks the members that lag, and forgets old failures to relay.
+    ///
+    /// Returns the commit index as it was at the previous heartbeat.
     fn review_members(&mut self, now: Time) -> Index {
         let RaftRole::Leader(leader) = &mut self.role else { return self.commit_index };
         let overdue = leader.feeders.overdue();
@@ -155,9 +160,10 @@ impl Raft {
         roots
     }
 
-    /// Lists the non-voters that may get the log through another member instead of from the leader.
-    /// A non-voter that now gets it from the leader is listed only once it has caught up to the
-    /// index `committed`.
+    /// Lists the non-voters for which the leader should find a member to relay the log.
+    ///
+    /// The leader itself brings a non-voter up to date before it hands that job over. So a
+    /// non-voter that it still supplies is listed only once it has reached the index `committed`.
     fn observers(
         &self,
         now: Time,
@@ -170,9 +176,9 @@ impl Raft {
         // leader waits for their acknowledgement as proof that their disks work, and relaying would
         // delay it.
         let candidates = &leader.steering.successors;
-        // While the cluster is short of voters, non-voters count as learners, and normally get
-        // their entries directly from the leader. With many non-voters that would overload the
-        // leader, so they keep getting relayed entries.
+        // While the cluster is short of voters, its non-voters are waiting for promotion, so the
+        // leader normally sends to them directly. Make an exception if there are many of them,
+        // because that would overload the leader.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, progress): &(&NodeId, &FollowerProgress)| {
             (progress.pace == ReplicationPace::Fed
@@ -213,9 +219,10 @@ impl Raft {
         is_changed
     }
 
-    /// Returns whether the leader should now send the heartbeat that members pass on to observers,
-    /// and if so records it as sent. It is sent once per election timeout, and at once if an
-    /// observer's source of entries has changed (`is_changed`).
+    /// Returns whether it is time to send a heartbeat down the tree of members that relay the log
+    /// to observers. If so, records it as sent.
+    ///
+    /// One is due every election timeout, and at once if the tree has just changed (`is_changed`).
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
         let timeout = self.config.election_timeout;
         let heartbeat = self.config.heartbeat_interval;
@@ -245,11 +252,14 @@ impl Raft {
         self.send_in_term(root, Message::Relayed(relayed), effects);
     }
 
-    /// Resends `FeedFrom(leader)`, which means "get your entries from me", to each non-voter that
-    /// the leader supplies directly. The first such message may have been lost. The non-voter would
-    /// not notice that, as long as its former source keeps relaying heartbeats to it.
+    /// Repeats the message `FeedFrom(leader)`, "get your entries from me", to each non-voter that
+    /// the leader supplies directly.
     ///
-    /// The other observers are reminded of their source when the leader polls them.
+    /// Suppose the first such message was lost. The non-voter then still relies on the member that
+    /// relayed the log to it before. It notices nothing wrong while that member keeps forwarding
+    /// heartbeats.
+    ///
+    /// Non-voters that should get relayed entries are reminded by `poll` instead.
     fn remind_directly_fed(&self, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         for (member, _) in
@@ -261,13 +271,16 @@ impl Raft {
         }
     }
 
-    /// Chooses the observers that the leader asks for their match index at this heartbeat:
+    /// Chooses the observers that the leader asks for their match index at this heartbeat.
+    /// Observers that get the log through another member report their progress only when asked.
     ///
-    /// - all that have `is_poll_due` set (at cluster version 1, all observers that get relayed
-    ///   entries);
+    /// At cluster version 1, all of them are asked. From version 2 on, the leader asks:
+    ///
+    /// - those marked for a prompt check, for example because they were just assigned another
+    ///   source;
     /// - a few, in rotation, that may lack entries;
-    /// - one more, even if up to date, if this heartbeat is passed on to the observers
-    ///   (`is_relayed`).
+    /// - one more, in rotation, whenever a heartbeat is relayed to the observers (`is_relayed`).
+    ///   That way, even up-to-date observers are checked now and then.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let has_relay = self.has_relay();
         let commit = self.commit_index;
@@ -350,9 +363,10 @@ impl Raft {
         let lags = matched < leader.feeders.overdue();
         let Some(feeder) = progress.feed.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
-        // To detect congestion, the leader needs the round-trip time to `above`, the member that
-        // relays the log. If `above` itself gets relayed entries, it answers the leader only when
-        // polled, so schedule a poll.
+        // `above` is the leader's record of `feeder`, the member that relays the log to `member`.
+        // The congestion check below needs fresh round-trip times to `feeder`. If `feeder` is
+        // itself an observer on relayed entries, it answers the leader only when polled. So
+        // schedule a poll.
         above.feed.is_poll_due |= above.pace == ReplicationPace::Fed;
         let feed = |node| &leader.progress[&node].feed;
         if feed(feeder).is_bottleneck_of(now, feed(member)) {

@@ -108,9 +108,11 @@ impl ObserverReplicationState {
         self.observers.remove(&observer);
     }
 
-    /// Whether a long message that is arriving from `from` probably holds the entries that this
-    /// observer lacks. True if `from` relays the log to this observer, unless it keeps sending
-    /// entries that don't connect to the observer's log.
+    /// Whether this observer expects its next entries from the peer `from`. If so, a partly
+    /// received message from that peer is a sign of progress, and restarts the observer's timeouts.
+    ///
+    /// True if `from` relays the log to this observer, unless its entries keep leaving a gap in the
+    /// observer's log.
     pub(in crate::raft) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
@@ -120,9 +122,12 @@ impl ObserverReplicationState {
         self.is_gap_lasting = false;
     }
 
-    /// Called at an observer when relayed entries have arrived. `commit` is its new commit index,
-    /// and `known` is the leader's. Returns how long the observer has been trying to reach an
-    /// earlier commit index of the leader; zero if it has caught up.
+    /// At an observer: returns how long it has been lagging, after relayed entries have arrived.
+    /// `commit` is its own commit index, and `known` is the leader's. Returns zero if it has caught
+    /// up.
+    ///
+    /// The leader's commit index keeps moving, so the observer notes it as a fixed target and times
+    /// how long it takes to get there. On reaching the target, it notes the next one.
     fn on_delivery(&mut self, now: Time, commit: Index, known: Index) -> Duration {
         let since = self.owed.filter(|_| commit < known).map_or(now, |(_, since)| since);
         let owed = self.owed.filter(|(index, _)| commit < *index);
@@ -154,9 +159,9 @@ impl Raft {
             self.report_links(now, effects);
         }
         if is_unreachable && !self.has_relay() {
-            // This observer has no connection to the member that the leader has chosen to relay the
-            // log to it. Cluster version 1 has no message to ask for another, so pick any connected
-            // follower.
+            // The leader has told this observer to get its entries from `named`, but the two are
+            // not connected. Cluster version 1 has no message to ask for a different source. So
+            // pick any connected follower instead.
             feeder = self
                 .configuration()
                 .voters()
@@ -312,9 +317,9 @@ impl Raft {
             FedOutcome::Committed | FedOutcome::Contradiction => {}
         }
         if self.configuration().is_voter(self.config.node) {
-            // The received entries have made this node a voter, and voters get the log directly
-            // from the leader. So stop requesting relayed entries now: the leader sends no such
-            // instruction to a voter.
+            // The received entries have promoted this node to voter, and voters get the log
+            // directly from the leader. The leader does not tell a voter to stop requesting relayed
+            // entries, so this node must stop by itself.
             self.set_feeder(now, None, effects);
         }
         let has_advanced = self.commit_index > before;
@@ -326,9 +331,11 @@ impl Raft {
                 return;
             }
         }
-        // Request the next entries if this message brought new ones. From cluster version 2 on,
-        // also do so if it brought only duplicates. At version 1 that would loop forever, because
-        // each extra request is answered with more duplicates.
+        // Each request gets one answer, so request the next entries now.
+        //
+        // From cluster version 2 on, do so even if the answer held only duplicates. That is safe
+        // because the sender never sends an entry twice. A version 1 sender would answer each extra
+        // request with more duplicates, forever.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }

@@ -37,9 +37,11 @@ pub(in crate::raft) struct HeartbeatRelay {
     /// When this observer began to wait for committed entries that it lacks. Reset whenever entries
     /// arrive.
     waiting_since: Option<Time>,
-    /// The last leader that contacted this observer directly, and to which it reports that relayed
-    /// entries or heartbeats have stopped. Unlike the leader in the node's role, this is not
-    /// cleared by an election timeout: that leader may still be in office.
+    /// The last leader that contacted this observer directly. If relayed entries or heartbeats stop
+    /// arriving, the observer complains to this leader.
+    ///
+    /// An election timeout does not clear this field, although it clears the leader in `RaftRole`.
+    /// The silence may be the relaying member's fault, while the leader is still in office.
     pub(in crate::raft) leader: Option<NodeId>,
 }
 
@@ -55,9 +57,11 @@ impl HeartbeatRelay {
         self.waiting_since = None;
     }
 
-    /// The leader's last heartbeat, if this node has recently passed it on to its observers. This
-    /// node sends it to each new observer, which may have missed it while switching from another
-    /// source.
+    /// Returns the leader's heartbeat that this node last forwarded to observers, if that was
+    /// recently.
+    ///
+    /// An observer that has just switched to this node for its entries may have missed that
+    /// heartbeat. The caller sends it a copy.
     pub(in crate::raft) fn recent(&self, now: Time) -> Option<Relayed> {
         let (last, passed) = self.last.zip(self.passed)?;
         (now.since(passed) < last.interval() / 2).then(|| last.passed_on())

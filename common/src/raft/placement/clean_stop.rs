@@ -63,10 +63,12 @@ impl Raft {
         }
     }
 
-    /// Tells the leader that this stopping node will keep running after all, because it is needed
-    /// to commit a change of the voters. Once the leader has confirmed a shutdown, it assumes that
-    /// the node may exit at any time. Sending `Stopping` again cancels that confirmation (rule 4 of
-    /// this module).
+    /// Asks the leader again for permission to shut down, if this stopping node turns out to be
+    /// needed for a change of the voters.
+    ///
+    /// Once the leader has given that permission, it assumes that this node may exit at any time. A
+    /// repeated `Stopping` message gives the permission back. The leader can then count on this
+    /// node to help commit the change.
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)
@@ -121,9 +123,14 @@ impl Raft {
         self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
     }
 
-    /// Whether the stopping voter `member` must keep running for a change of the voters. Either the
-    /// shutdowns would leave no healthy majority, or a demoted voter has yet to be replaced. Stays
-    /// true until that change is committed.
+    /// Whether the voter `member` must delay its shutdown, because its vote is needed to commit a
+    /// change of the voters. There are two such changes:
+    ///
+    /// - Replacing the voters that are shutting down, if no healthy majority would remain without
+    ///   them.
+    /// - Filling the place of a voter that was just demoted.
+    ///
+    /// Stays true until the change is committed.
     fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
             members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
@@ -134,9 +141,10 @@ impl Raft {
 
     /// Whether this stopping node is still waiting for voters to confirm its shutdown announcement.
     ///
-    /// The wait matters only if the leader could be changing the voters, so it is skipped unless
-    /// there is a surplus voter or a promotable non-voter. A non-voter that is down counts too: the
-    /// leader may have just begun to promote it.
+    /// The wait keeps this node from exiting just as the leader begins a change of the voters that
+    /// needs it. So it is skipped if no change is possible: there is no surplus voter, and no
+    /// non-voter to promote. Even a non-voter that is down counts, because the leader may have just
+    /// begun to promote it.
     fn awaits_confirmation(&self, now: Time) -> bool {
         let own = self.config.node;
         let members = self.configuration();

@@ -16,9 +16,10 @@ use crate::time::{Time, millis};
 /// many entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
-/// The time that an observer gets to store a test entry when a promotion is urgent, because
-/// stopping voters are waiting to be replaced. An observer that takes longer counts as having a
-/// slow disk, so others are preferred.
+/// How long an observer gets to store a test entry when its promotion is urgent. If it takes
+/// longer, its disk counts as slow, and other observers are preferred.
+///
+/// A promotion is urgent while voters are waiting to be replaced so that they can shut down.
 const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
 
 impl Raft {
@@ -74,9 +75,11 @@ impl Raft {
         }
     }
 
-    /// If the cluster is short of a voter because one was demoted, returns the demoted member and
-    /// its intended `successor`. The demotion is read from the log, so a new leader knows of it
-    /// too.
+    /// Describes the voter's place that a demotion has left empty; `None` if there is no such
+    /// place. The demotion is read from the log, so a new leader knows of it too.
+    ///
+    /// `successor` is the member that this leader planned to promote. It is copied into the result,
+    /// unless it has failed since.
     fn vacancy(&self, members: &Configuration, successor: Option<NodeId>) -> Option<Vacancy> {
         if members.voters().count() >= members.seats() {
             return None;
@@ -154,8 +157,11 @@ impl Raft {
         impaired
     }
 
-    /// Whether the non-voter `node` has been down long enough to be removed from the cluster. The
-    /// limit is the `--forget-after` of `node`, or this node's if `node` has set none.
+    /// Returns `Grace::Over` if the non-voter `node` has been down long enough to be removed from
+    /// the cluster, and `Grace::Running` otherwise.
+    ///
+    /// The limit is that member's own `--forget-after` setting. If it has none, the local daemon's
+    /// setting applies.
     fn grace_of_non_voter(&self, members: &Configuration, node: NodeId) -> Grace {
         let own = members.profile_of(node).forget_after_ms;
         let limit = own.or(self.placement.policy.profile.forget_after_ms);

@@ -54,7 +54,8 @@ impl Raft {
         self.configuration().is_voter(member) || self.down_for(member) < LOG_KEPT_FOR
     }
 
-    /// At the leader: whether a member without a link may just have had no time to connect.
+    /// At the leader: whether it is too early to expect a first connection from `member`. That is
+    /// so for a short time after this node's election, or after the member was added.
     pub(crate) fn may_be_arriving(&self, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let is_new = leader
@@ -154,14 +155,18 @@ impl Raft {
         self.placement.profiles.on_peer_down(peer);
     }
 
-    /// Tells the peers that this node's connection to `failed` was interrupted, by sending them its
-    /// failure counts. They may not have seen that failure themselves. Non-voters are told only if
-    /// `failed` is a voter, since they use the counts only for the `health` command.
+    /// Tells the other peers that this node's connection to the member `failed` was interrupted,
+    /// since they may not have noticed. The message holds this node's failure counts for the
+    /// members.
+    ///
+    /// Non-voters need the counts only for the `health` command. So they are told only about
+    /// failures of voters.
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // Don't notify a voter whose release predates cluster version 5. It would count the
-            // failure twice: once from this message, and again when `failed` reconnects to it.
+            // Skip voters whose release predates cluster version 5. Such a voter counts an outage
+            // of the member `failed` by itself, when that member reconnects. It would count this
+            // message as a second outage.
             let is_notified = if members.is_voter(peer) {
                 self.supports(peer, 5)
             } else {
@@ -257,9 +262,11 @@ impl Raft {
             return;
         }
         let RaftRole::Leader(leader) = &self.role else { return };
-        // A voter reports how long members were absent under the previous leader. That is obsolete
-        // for a member that has since answered this leader without being stalled, so drop it. But
-        // keep it if the member has failed recently and still counts as unreliable.
+        // This node is the new leader, and `listed` says how long members were absent under the
+        // previous one. Keep only the records that still matter:
+        //
+        // - The member has not answered this leader yet, or only while stalled.
+        // - The member has failed recently, and still counts as unreliable.
         listed.retain(|(node, _)| {
             let progress = leader.progress.get(node);
             progress.is_some_and(|progress| {

@@ -91,14 +91,15 @@ impl Raft {
             && !members.is_permanent_observer(own)
     }
 
-    /// Whether this node must keep the leader from promoting it, which it does by reporting that it
-    /// is still catching up. That is needed while it runs with `--observer`, but the configuration
-    /// does not record the flag yet.
+    /// Whether this node should pretend to be still catching up, so that the leader does not
+    /// promote it to voter.
     ///
-    /// Before cluster version 4 the flag can't be recorded, so the false report could last for a
-    /// whole upgrade. It is then made only while the leader may be looking for a new voter.
+    /// A node that runs with `--observer` must not be promoted. But the leader does not know of
+    /// that flag until the configuration records it.
     pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
+        // Before cluster version 4 the flag can't be recorded, so the pretence could last for a
+        // whole upgrade. In that case, pretend only while the leader may be looking for a voter.
         self.is_unrecorded_observer()
             && !members.is_voter(self.config.node)
             && (self.version() >= 4

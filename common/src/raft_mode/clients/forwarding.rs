@@ -87,9 +87,11 @@ impl ForwardedRequests {
         self.close(|forward| forward.node == node)
     }
 
-    /// Stops waiting for answers from the leaders of terms before `term`, and returns the affected
-    /// client requests, to be retried. A forwarded message stays pending if any of its requests is
-    /// unsafe to repeat.
+    /// Gives up on the messages that were forwarded to leaders of terms before `term`. Each message
+    /// carries one or more client requests. Returns those requests, for the caller to retry.
+    ///
+    /// If a message carries a request that is unsafe to repeat, this node keeps waiting for the
+    /// answer to that message.
     pub(super) fn on_new_term(
         &mut self,
         term: u64,

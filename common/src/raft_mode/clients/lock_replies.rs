@@ -71,9 +71,11 @@ impl ClientRequests {
         }
     }
 
-    /// Answers the client after an unlock was applied. The unlock may be this node's own doing, to
-    /// take a timed-out or cancelled lock request out of the lock's queue. In that case the client
-    /// gets the error `Busy` instead of `reply`.
+    /// Answers the request `id` after its unlock was applied. There are two cases:
+    ///
+    /// - The client asked to unlock. It gets `reply`.
+    /// - The client asked for a lock, but timed out or cancelled. This node then issued the unlock,
+    ///   to take the client out of the lock's queue. The client gets the error `Busy`.
     pub(super) fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
             let message = "gave up waiting for the lock, and left its queue";

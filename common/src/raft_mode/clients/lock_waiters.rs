@@ -64,7 +64,8 @@ impl LockWaiters {
         self.waiting.clone()
     }
 
-    /// The client requests that wait for a lock under the fencing `token`.
+    /// Returns the waiting lock requests that have the fencing token `token`. A request gets its
+    /// token when it joins the lock's queue, before the lock is granted.
     pub(super) fn of(&self, token: u64) -> Vec<RequestId> {
         let id = |number| RequestId { connection: number, sequence: number };
         self.waiting.range((token, id(0))..=(token, id(u64::MAX))).map(|(_, id)| *id).collect()

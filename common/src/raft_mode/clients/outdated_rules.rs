@@ -33,9 +33,11 @@ pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result
     Ok(())
 }
 
-/// Fails a write whose etcd user name was left out, if the leader may now need that name to check
-/// permissions. The name is left out of writes that arrive before cluster version 3, and the
-/// cluster may have been upgraded since.
+/// Fails a write if this node has dropped its etcd user name, but the leader may now need that name
+/// to check permissions.
+///
+/// Before cluster version 3, log entries can't store a user name, so this node drops it when the
+/// write arrives. The cluster may then be upgraded while the write waits to be sent.
 pub(super) fn check_omission(
     pending: &PendingRequest,
     replica: &Replica,
@@ -50,8 +52,10 @@ pub(super) fn check_omission(
 }
 
 /// Whether `call` must be rejected if the access rules change between its authorization and its
-/// execution. False for renewing or releasing a lease or lock, so that an unrelated change of the
-/// rules does not cost a user those. Also false for privileged users.
+/// execution.
+///
+/// Privileged users are exempt. So are calls that renew or release a lease or lock. Otherwise an
+/// unrelated change of the rules could make a user lose a lease or lock.
 pub(super) fn depends_on_rules(call: &Call) -> bool {
     use Request::{LeaseKeepAlive, LeaseKeepAliveUnlogged, LeaseRevoke, Resign, Unlock};
     let is_of_holder = matches!(
