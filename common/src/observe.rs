@@ -76,15 +76,17 @@ pub enum Event {
         session: u64,
         /// The number of keys in the chunk.
         entries: usize,
-        /// The number of keys in the chunk that changed this node's state.
+        /// How many of the received keys were news to this node, and so changed its state.
         won: usize,
         done: bool,
     },
-    /// In broadcast mode, a peer offered a copy of its keys that is too old, so this node will
-    /// request it again. The copy lacked writes that were broadcast before this node connected,
-    /// which this node does not receive directly.
+    /// In broadcast mode, this node asked a peer for a copy of its keys, but the peer was behind.
+    /// This node will ask again.
+    ///
+    /// The copy must include the writes that were broadcast before this node connected, because
+    /// nobody sends those to it directly.
     DonorBehind {
-        /// The peer whose copy of the keys lacked some writes.
+        /// The peer that was asked for the copy.
         donor: NodeId,
     },
     /// In broadcast mode, the node has become ready to serve clients.
@@ -151,7 +153,7 @@ pub enum Event {
         term: u64,
         /// The entry that precedes the received entries.
         prev: EntryId,
-        /// The number of entries.
+        /// How many log entries the message carried; 0 for a heartbeat.
         entries: usize,
         /// The leader's commit index.
         commit: u64,
@@ -242,9 +244,11 @@ pub enum Event {
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
-    /// Broadcast mode: the wall clock shows an implausible year, so this node can't raise its
-    /// Lamport clock from it. A node does that after a restart with a member absent, so that its
-    /// new writes win over older ones.
+    /// Broadcast mode: the wall clock shows an implausible year, so this restarted node has not
+    /// advanced its Lamport clock to the wall-clock time.
+    ///
+    /// That advance is needed if a member is absent at the restart. The member may hold this node's
+    /// older writes, which must not override its new ones.
     ImplausibleWallClock { unix_us: u64 },
     /// A detailed event of broadcast mode (Lab 1), only for traces.
     #[serde(untagged)]

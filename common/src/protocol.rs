@@ -179,8 +179,8 @@ pub struct Effects<P: Protocol> {
     /// The Lamport clock with which newly recorded events are stamped.
     clock: u64,
     pub(crate) allowance: BatchLogSpaceBudget,
-    /// The state that must be on the disk before newly added messages, answers and tasks may be
-    /// delivered. [`Self::needing`] sets it.
+    /// The disk sync requirement for each message, answer or task that is added to these effects
+    /// from now on. [`Self::needing`] sets it for the duration of a closure.
     needs: DurabilityRequirement,
     pub(crate) saving: FlushSaveMode,
 }
@@ -246,9 +246,10 @@ impl<P: Protocol> Effects<P> {
         result
     }
 
-    /// Lets all recorded trace and log events go out without waiting for the next disk sync. Call
-    /// this only right after a sync has completed: the events may include one that reports this
-    /// sync as done, which must not appear earlier.
+    /// Releases all recorded trace and log events, so that they don't wait for the disk.
+    ///
+    /// Call this only right after a disk sync has completed. One of the events may say "sync done",
+    /// and must not be emitted before that is true.
     pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }

@@ -210,8 +210,9 @@ pub struct Raft {
     leader_has_space: bool,
     /// The commit index that the leader has last reported.
     leader_commit: Index,
-    /// Whether this node is shutting down and free to go: it need not wait for a replacement voter,
-    /// or for its peers to confirm the shutdown. It then starts no elections.
+    /// Whether this node is in the last phase of a graceful shutdown, in which it starts no
+    /// elections. The phase begins once the node no longer waits for a replacement voter, or for
+    /// peers to confirm its shutdown.
     is_retiring: bool,
     leader_heard_at: Time,
     /// The most recently removed member, as of the last call of [`Self::take_removed`]. That method
@@ -221,8 +222,8 @@ pub struct Raft {
     relay: HeartbeatRelay,
     health: HealthMonitor,
     placement: Placement,
-    /// The members that had lost entries which they had acknowledged, each with the time at which
-    /// this node, as leader, found that out.
+    /// The members whose logs have lost acknowledged entries. The value is the time at which this
+    /// node, as leader, noticed the loss.
     fell_back: BTreeMap<NodeId, Time>,
 }
 
@@ -388,9 +389,11 @@ pub(crate) enum SendTiming {
 }
 
 impl SendTiming {
-    /// Returns when Raft may send a message that says how much of its log is durable. With a
-    /// `Blocking` save, entries are marked durable before the fsync has run, so the message must
-    /// wait for it. In the other modes they are marked only afterwards, so it can go at once.
+    /// Chooses the timing for a message that reports how much of the Raft log is durable.
+    ///
+    /// A `Blocking` save raises the durable index early, before its fsync runs. So the message must
+    /// wait for that fsync. The other save modes raise the index after the fsync, so the message
+    /// can go at once.
     pub(crate) fn after_save(saving: FlushSaveMode) -> Self {
         if saving == FlushSaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
@@ -440,9 +443,10 @@ impl Raft {
             } else {
                 self.config.heartbeat_interval
             };
-            // `set_by` also makes an already set timer fire earlier. That matters when a voter's
-            // shutdown waits for a replacement: the leader needs a heartbeat to learn how much of
-            // the log the candidates have stored.
+            // Use `set_by`, so that a shortened interval also moves a pending heartbeat forward.
+            // The interval is shortened while a voter waits to be replaced before it shuts down. To
+            // pick the replacement, the leader needs a heartbeat, which shows how much of the log
+            // each member has stored.
             self.timers.set_by(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }

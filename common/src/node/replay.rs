@@ -43,7 +43,8 @@ impl Node {
         let Some(known) = identity.as_ref().filter(|identity| identity.mode.has_log()) else {
             return Ok(Self::from_parts(config, identity, keys, None, None));
         };
-        // A traced node keeps its log in memory, because the trace records all of it at a restart.
+        // With tracing on, keep the Raft log in memory: the trace's `Restart` event lists all its
+        // entries.
         let keeps_log = config.is_traced || is_log_needed(known, storage)?;
         let mut raft_mode =
             raft_mode::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);

@@ -200,9 +200,11 @@ impl Node {
         Some(self.raft()?.progress_of(member))
     }
 
-    /// Returns whether status reports count `member` as working. It must be neither down nor
-    /// stalled, and must have caught up with the Raft log. Catching up is not required while there
-    /// is no leader, or if no keys are in raft mode. Always true in a cluster without Raft.
+    /// Returns whether status reports show `member` as working.
+    ///
+    /// A member that is down or stalled is not working. Neither is one that lags behind the Raft
+    /// log, provided that there is a leader and some keys use raft mode. If the cluster does not
+    /// run Raft at all, every member counts as working.
     pub(super) fn is_working(&self, member: NodeId) -> bool {
         self.raft_mode.as_ref().is_none_or(|raft_mode| match raft_mode.raft().progress_of(member) {
             MemberProgress::CaughtUp => true,

@@ -258,17 +258,20 @@ impl Node {
         })
     }
 
-    /// Tells the cluster whether this node has keys under a prefix whose replication mode is about
-    /// to change. The change needs every member's answer, because it would make such keys
-    /// invisible. Does nothing unless a change awaits this node's answer.
+    /// Answers a pending change of a prefix's replication mode, by reporting whether this node has
+    /// keys under that prefix. Does nothing if no change awaits this node's answer.
+    ///
+    /// Each mode stores its keys separately, so keys left in the old mode would become invisible.
+    /// That is why every member must answer.
     pub(super) fn answer_mode_change(&mut self, effects: &mut Effects<Self>) {
         let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {
             return;
         };
         let has_keys = self.has_local_keys(prefix);
-        // Before reporting that the prefix has no keys, wait until causal mode's writes are on the
-        // disk. If the keys were only just deleted, a crash could otherwise bring them back.
+        // Report "no keys" only once that is true on the disk too. Otherwise a crash could bring
+        // back keys that were just deleted. So remember the log position at which the prefix was
+        // first found empty, and return early until that position is durable.
         let (position, durable) = self.causal.as_ref().map_or((0, 0), Causal::positions);
         let emptied = self.empty_mode_change.filter(|(change, _)| *change == index);
         self.empty_mode_change = (!has_keys).then(|| emptied.unwrap_or((index, position)));
@@ -338,9 +341,10 @@ impl Node {
     }
 }
 
-/// Returns which state must be on the disk before the node sends its answer to `request`, a request
-/// that needs no replication mode. Status reports and health checks wait for nothing, so that they
-/// work while the disk hangs.
+/// Returns which state must be on the disk before the node answers `request`. Status reports and
+/// health checks wait for nothing, so that they work while the disk hangs.
+///
+/// Only for requests that the node answers itself, without passing them to a replication mode.
 fn required_durability(request: &Request) -> DurabilityRequirement {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);

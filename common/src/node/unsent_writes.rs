@@ -43,9 +43,10 @@ impl Node {
         members.map(|(name, writes)| describe_unsent(name.as_str(), writes))
     }
 
-    /// Refuses to remove a member that has the only copy of writes in causal mode which should have
-    /// been replicated by now. A forced removal skips this check: `request` is changed to an
-    /// ordinary removal.
+    /// Refuses to remove a member if that could lose writes in causal mode. A write counts if no
+    /// other connected member has it, although it is old enough to have been replicated.
+    ///
+    /// A forced removal is not checked. It is just rewritten in `request` as an ordinary removal.
     pub(super) fn check_removal(&self, now: Time, request: &mut Request) -> Result<(), Failure> {
         if let Request::ForcedMemberRemove(removal) = request {
             *request = Request::MemberRemove(removal.clone());

@@ -27,9 +27,9 @@ impl Node {
     /// Returns the mode that serves a put of `key`. Fails if that mode can't guarantee `acks`.
     pub(super) fn mode_to_put(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         let mode = match self.mode_of(key.as_str())? {
-            // Skip `mode_to_write`, which refuses writes while the key's replication mode is being
-            // changed. Causal mode may queue a put, so it makes that check itself when the put
-            // runs.
+            // A put must be refused while its key's replication mode is being changed. But a causal
+            // put may wait in a queue, and a change may begin meanwhile. So causal mode checks that
+            // later, when the put runs.
             Mode::Causal => Mode::Causal,
             Mode::Raft | Mode::Broadcast => self.mode_to_write(key)?,
         };
@@ -76,9 +76,10 @@ impl Node {
         Err(self.mode_mismatch(message, hint))
     }
 
-    /// Builds the failure for a request that its key's replication mode does not support. `hint`
-    /// should suggest a `distdbctl mode` command. A cluster that was created in broadcast mode
-    /// refuses those commands, so it gives `ONLY_BROADCAST_HINT` instead.
+    /// Builds the failure for a request that its key's replication mode does not support.
+    ///
+    /// `hint` should suggest a `distdbctl mode` command. If the cluster was created in broadcast
+    /// mode, those commands don't work, so `hint` is replaced by `ONLY_BROADCAST_HINT`.
     fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
         let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST_HINT };
         Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
@@ -110,8 +111,9 @@ impl Node {
         }
     }
 
-    /// Checks that some keys with `prefix` may be in causal mode, the only mode that supports the
-    /// operation `op`.
+    /// Returns the replication mode that serves `op`, an operation on all keys with `prefix`. That
+    /// is always `Mode::Causal`, because no other mode supports `op`. Fails if no part of `prefix`
+    /// is in causal mode.
     pub(super) fn mode_to_merge_all(&self, op: &str, prefix: &str) -> Result<Mode, Failure> {
         self.check_joined()?;
         self.mode_of(prefix)?;
@@ -175,8 +177,8 @@ impl Node {
         Ok(modes.is_some_and(|modes| modes.may_have(prefix, Mode::Raft)))
     }
 
-    /// Returns the part of this node that implements causal mode. Fails with `not_ready` if the
-    /// node has none, because it does not run Raft.
+    /// Returns this node's causal-mode replica, or fails with `not_ready` if it has none. For
+    /// example, a cluster that was created in broadcast mode has no causal mode.
     pub(super) fn require_causal(&self) -> Result<&Causal, Failure> {
         self.causal.as_ref().ok_or_else(|| {
             let message = format!("{} does not serve keys in causal mode", self.config.name);
@@ -212,13 +214,15 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     }
 }
 
-/// Returns the keys and prefixes that `request` names, for the check that they are all in raft
-/// mode. A range, even a scan of just one key, is normally left out: it is not refused, but skips
-/// the keys in other modes.
+/// Returns the keys and prefixes in `request` that must be in raft mode, or else the request is
+/// refused.
+///
+/// Ranges are normally not returned, even if they scan just one key. A range may cover keys in
+/// other modes, and simply skips those.
 fn selections_needing_raft(request: &Request) -> Vec<Selection> {
-    // A `txn` that has a fencing token represents its keys and prefixes as ranges. Count those
-    // ranges as keys and prefixes here. Otherwise a key outside raft mode would be silently
-    // skipped, although the same `txn` without the token is refused.
+    // A `txn` with a fencing token encodes its keys and prefixes as ranges. A real range silently
+    // skips keys outside raft mode, whereas a key or prefix outside raft mode is refused. Convert
+    // these ranges back, so that the `txn` is refused with or without a token.
     let is_fenced = matches!(request, Request::TransactFenced(txn) if txn.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|KeyAccess { keys, action, .. }| {
@@ -357,7 +361,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Raft mode has its own counters, broadcast mode has none.
+    /// Broadcast mode refuses `incr`, because only raft mode and causal mode have counters.
     #[test]
     fn a_counter_takes_a_mode_that_can_count() {
         let incr = Request::Incr(Incr::new(key()));

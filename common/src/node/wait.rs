@@ -33,9 +33,9 @@ pub(super) struct ClientWaitConditions {
     /// The keys to check again: each has changed since its last check, and a client's `wait`
     /// request is waiting for it to exist.
     changed: BTreeSet<Key>,
-    /// The state that decided which keys are visible, when the keys of all `wait` requests were
-    /// last checked. If that state changes, a key can appear without a write, so all are checked
-    /// again.
+    /// The table of replication modes and the readiness of broadcast mode, as last seen. A change
+    /// to either can make a key appear without a write. All keys that clients `wait` for are then
+    /// checked again.
     checked_under: Option<KeyVisibilityInputs>,
 }
 
@@ -45,8 +45,9 @@ struct ConditionWaiter {
     condition: Condition,
 }
 
-/// The parts of a node's state whose change can make a key appear without any write. After such a
-/// change, the keys that clients `wait` for must be checked again.
+/// The node state, other than writes, that decides whether a client can see a key. For example,
+/// keys in broadcast mode become visible only when that mode is ready to serve. When this state
+/// changes, the keys that clients `wait` for must be checked again.
 #[derive(Debug, PartialEq, Eq)]
 struct KeyVisibilityInputs {
     /// A hash of the table that assigns replication modes to prefixes; `None` while this node does
@@ -88,9 +89,9 @@ impl ClientWaitConditions {
         Some(request)
     }
 
-    /// Returns whether there is no open `wait` request to check or to time out. A wait for this
-    /// node's shutdown does not count if it has no deadline: a gateway always keeps one open, so
-    /// the node would never be idle.
+    /// Returns whether the open `wait` requests need no checks and no timer. That is so if there
+    /// are none, or if all just wait for this node's shutdown, without a timeout. A gateway always
+    /// keeps such a request open, and must not keep the node busy.
     fn is_idle(&self) -> bool {
         self.all.is_empty()
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
@@ -122,8 +123,8 @@ impl ClientWaitConditions {
         }
     }
 
-    /// Notes which keys raft mode has changed since the revision `position`, so that any `wait`
-    /// requests for them are checked again.
+    /// Finds the raft-mode keys that were written after the revision `position`, and marks the
+    /// `wait` requests for those keys to be checked again.
     pub(super) fn on_advance(&mut self, position: u64, state: &State) {
         if position == state.revision || !self.has_keys() {
             return;
@@ -142,9 +143,10 @@ impl ClientWaitConditions {
         self.changed = self.keys().cloned().collect();
     }
 
-    /// Returns the conditions that clients wait for and that are now true, according to `holds`. A
-    /// key is tested only if it has changed since the last call. The caller must remove the
-    /// requests that wait for the returned conditions.
+    /// Returns the conditions of open `wait` requests that are now true, according to `holds`. The
+    /// caller must remove the requests that wait for them.
+    ///
+    /// The condition "this key exists" is tested only if the key has changed since the last call.
     fn take_satisfied(&mut self, holds: impl Fn(&Condition) -> bool) -> Vec<Condition> {
         let changed = std::mem::take(&mut self.changed).into_iter().map(Condition::Key);
         let mut all: Vec<_> = changed.filter(&holds).collect();
@@ -160,8 +162,9 @@ impl ClientWaitConditions {
 }
 
 impl Node {
-    /// Begins a wait, and answers it at once if its condition already holds. Returns `Some` only to
-    /// refuse the wait.
+    /// Handles a client's `wait` request. If `condition` already holds, answers at once through
+    /// `effects`; otherwise keeps the request open. Both cases return `None`. A refused request
+    /// returns `Some(Err(_))`.
     pub(super) fn wait(
         &mut self,
         now: Time,
@@ -185,8 +188,11 @@ impl Node {
         None
     }
 
-    /// Announces that the node will stop, and returns the [`Self::stop_waiters`] that were
-    /// notified. Kept for released programs; new code passes `Input::AnnounceStop`.
+    /// Announces that the node will stop. Returns the connections of the clients that were waiting
+    /// for this news.
+    ///
+    /// This method exists only to keep the public API compatible. New code should pass
+    /// `Input::AnnounceStop` to the node.
     #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
         let connections = self.stop_waiters();
@@ -213,9 +219,9 @@ impl Node {
 
     fn condition_holds(&self, condition: &Condition) -> bool {
         match condition {
-            // If this node has just found its leader and is still catching up, briefly delay the
-            // end of `wait leader`. Scripts use the node right afterwards, and expect it to be
-            // ready unless it was far behind.
+            // `wait leader` also waits for this node to catch up with a newly found leader, because
+            // scripts use the node right afterwards. `is_settling` is true for only a short time,
+            // so a node that is far behind does not hold up the answer.
             Condition::Leader => {
                 self.raft().is_some_and(|raft| raft.leader().is_some() && !raft.is_settling())
             }

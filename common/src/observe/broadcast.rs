@@ -37,9 +37,10 @@ pub enum BroadcastEvent {
     /// Copying the keys of the peer `donor` has failed. If this node does not serve clients yet, it
     /// drops the keys received so far.
     AbandonSync { donor: NodeId, session: u64 },
-    /// The node's state at the end of a step that emitted other events.
+    /// The node's broadcast-mode state after it has handled an input. It is reported only if that
+    /// input caused at least one event.
     BroadcastState {
-        /// The Lamport clock.
+        /// The node's Lamport clock after it has handled the input.
         clock: u64,
         /// The sequence number of this node's latest write.
         number: u64,

@@ -7,7 +7,8 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::term::EntryId;
 
-/// A trace event of raft mode: an action within a step, or the node's state after the step.
+/// A trace event of raft mode. It reports an action that the node took while handling an input, or
+/// the node's state afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum RaftEvent {
@@ -44,7 +45,7 @@ pub enum RaftEvent {
         /// leader can confirm its leadership before it serves a read (ReadIndex).
         round: u64,
     },
-    /// The node answers a leader's entries.
+    /// This node has sent the leader its response to an AppendEntries message.
     SendAppended {
         to: NodeId,
         term: u64,
@@ -64,7 +65,7 @@ pub enum RaftEvent {
         /// The last log entry that the sync made durable.
         last: EntryId,
     },
-    /// A snapshot is on the disk.
+    /// The node has finished writing a snapshot to its disk.
     SaveSnapshot {
         /// The last entry that the snapshot covers.
         index: u64,
@@ -96,13 +97,13 @@ pub enum RaftEvent {
     /// to it.
     HandleFed {
         from: NodeId,
-        /// The feeder's term.
+        /// The Raft term of `from`, the member that relayed the entries.
         term: u64,
         /// The entry that precedes `entries`.
         prev: EntryId,
         entries: Vec<Held>,
-        /// The commit index of the receiving non-voter, after it has appended the relayed
-        /// `entries`. This is the index of the last of them, unless its disk had no space for all.
+        /// The index of the last relayed entry that this node has accepted and committed. If the
+        /// disk is too full for all of `entries`, only the first ones are accepted.
         last: u64,
     },
 }

@@ -10,8 +10,8 @@ pub enum Readiness {
     Alone,
     /// The node has copied the complete state of a ready peer.
     Synced,
-    /// No member is ready, although all are connected, so there is no state to copy. This node has
-    /// the lowest id, and therefore becomes ready first.
+    /// All members are connected, but none serves clients yet, so this node has nobody to copy keys
+    /// from. It breaks the tie by starting to serve first, because it has the lowest id.
     Founded,
     /// No ready member was found in time to copy keys from. The node serves with the keys that it
     /// has, and may lack some that an absent member holds. See [`crate::broadcast::doubt`].

@@ -29,7 +29,10 @@ pub enum Kind {
     /// [`crate::cluster::hello::Received`] in JSON.
     Received = 3,
     /// The sender's Lamport clock, encoded with postcard. It applies to the message frames after
-    /// this one. The payload may end with a [`LastBackup`], which release 0.2.0 ignores.
+    /// this one.
+    ///
+    /// A cluster in broadcast mode has no log to record its last backup in, so it piggybacks a
+    /// [`LastBackup`] after the clock. Release 0.2.0 ignores that part.
     Clock = 4,
     /// The answer to a node's request to join: a [`crate::cluster::joining::Decision`] in JSON.
     Decision = 5,
@@ -207,7 +210,8 @@ impl Frame<'_> {
         Ok((clock, postcard::from_bytes(rest).ok()))
     }
 
-    /// Returns the [`Pulse`] that a `Clock` frame carries, if any.
+    /// Decodes a `Clock` frame as a [`Pulse`], a probe that measures the link's round-trip time.
+    /// `None` if the frame is an ordinary clock value, or malformed.
     pub fn pulse(&self) -> Option<Pulse> {
         postcard::from_bytes(self.payload.strip_prefix(&PULSE_MARK)?).ok()
     }

@@ -29,8 +29,10 @@ pub enum ReplyFacts {
 }
 
 impl ReplyFacts {
-    /// Builds an empty reply, for use when the daemon or simulator does not build the real one: an
-    /// invitation without a token, or a backup without data.
+    /// Builds a placeholder reply: an invitation without a token, or a backup without data.
+    ///
+    /// The full reply needs secrets or threads, which only the daemon has. The placeholder is sent
+    /// if the program that runs the node has not asked to build such replies itself.
     pub(crate) fn into_bare_reply(self) -> Reply {
         match self {
             Self::Invited { invitation, index } => {

@@ -20,8 +20,10 @@ use crate::sizes::LISTS_MAX;
 const HELD_MAX: usize = 65_536;
 
 /// The most replies to list requests that may be held back until one disk sync completes. Further
-/// ones are replaced by an `Overloaded` error. A disk that syncs within a second never reaches this
-/// limit.
+/// ones are replaced by an `Overloaded` error.
+///
+/// The daemon admits only `LISTS_MAX` list requests at a time, and frees a waiting request's slot
+/// after a second. So only a sync that takes longer than a second can reach this limit.
 const PAGES_MAX: usize = 2 * LISTS_MAX;
 
 /// Identifies a batch of write-ahead log records that are synced to the disk together (group
@@ -36,13 +38,16 @@ pub struct Group(pub(crate) u64);
 pub(crate) enum DurabilityRequirement {
     #[default]
     Nothing,
-    /// The node's identity and its list of members must be on the disk first.
+    /// The message, answer or task is held back until the node's identity and member list are on
+    /// the disk.
     Identity,
     Raft,
     Causal,
-    /// All state that a client can see must be on the disk first: the node's identity, its member
-    /// list and causal mode's writes. The Raft log is not included, because clients see only
-    /// committed entries, which a majority has already stored.
+    /// The message, answer or task is held back until all state that a client can see is on the
+    /// disk. That is the node's identity, its member list and causal mode's writes.
+    ///
+    /// It need not wait for the Raft log: clients see only committed entries, which a majority has
+    /// already stored.
     Visible,
 }
 
@@ -70,8 +75,8 @@ pub(crate) enum AwaitedSyncGroup {
 }
 
 impl AwaitedSyncGroup {
-    /// Returns the disk sync after which this node's identity and its list of members are durable;
-    /// `Over` if they already are.
+    /// Returns which disk sync to wait for until `membership` is durable: the `Next` one, the
+    /// `Running` one, or none (`Over`).
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
             (true, _) => Self::Next,
@@ -119,9 +124,12 @@ impl<P: Protocol> Default for EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectsAwaitingSync<P> {
-    /// Returns the messages, answers and tasks that may be delivered now, including earlier ones
-    /// whose disk sync has completed. Queues the rest of `effects`. For the state that an effect
-    /// depends on, `wait` returns the sync that makes it durable.
+    /// Holds back those `effects` that must wait for the disk, and returns the ones that may be
+    /// delivered now. The result includes effects that were held back earlier, if their sync has
+    /// completed.
+    ///
+    /// `wait` maps an effect's durability requirement to the disk sync that the effect must wait
+    /// for.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,
@@ -148,9 +156,10 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         std::mem::take(self.outbox(AwaitedSyncGroup::Over))
     }
 
-    /// Returns the replies that the daemon may now build and send (invitations and backups). Queues
-    /// the rest of `delegated` until a disk sync completes. For the state that a reply depends on,
-    /// `wait` returns the sync that makes it durable.
+    /// Filters the replies that the daemon builds itself, namely invitations and backups. Holds
+    /// back those that must wait for the disk, and returns the ones that may be sent now.
+    ///
+    /// `wait` maps a reply's durability requirement to the disk sync that the reply must wait for.
     pub(crate) fn pass_delegated(
         &mut self,
         delegated: Vec<(DurabilityRequirement, Delegated)>,
@@ -171,9 +180,9 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
         if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSyncGroup::Over) {
-            // No answer has to wait for the disk, so add them all to the outgoing list. Keep the
-            // `Vec` with the larger capacity, which may have grown to hold thousands of watch
-            // events.
+            // No answer has to wait for the disk, so join `earlier` and `answers` into one outgoing
+            // list. Reuse the larger of their two buffers, to avoid growing a new one for thousands
+            // of watch events.
             let earlier = &mut self.outbox(AwaitedSyncGroup::Over).answers;
             if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
@@ -196,8 +205,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         &mut self.stages[wait as usize].outbox
     }
 
-    /// Returns the disk sync after which no answer to the client `connection` is held back any
-    /// more; `Over` if none is held back now.
+    /// Returns the latest disk sync that any answer to the client `connection` is waiting for.
+    /// Returns `Over` if no answer is waiting.
     pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSyncGroup {
         let has_answers =
             |wait: &AwaitedSyncGroup| self.stages[*wait as usize].connections.contains(&connection);

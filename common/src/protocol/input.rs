@@ -30,7 +30,7 @@ pub enum Input<M, S> {
     /// A long message is still arriving from a connected peer, so the peer is alive. Its other
     /// messages may be queued behind the long one.
     Receiving(NodeId),
-    /// A client has sent a request.
+    /// A client has sent a request. The node's answers to it carry the same `id`.
     Request { id: RequestId, call: Call },
     /// The client of this request has given up or disconnected, so nobody reads its answers.
     Abandoned(RequestId),
@@ -47,8 +47,8 @@ pub enum Input<M, S> {
     /// Writing a snapshot has failed for lack of disk space. `Kind` says whether it was Raft's or
     /// causal mode's.
     SnapshotLacking(Kind),
-    /// A client's connection has room for more output, so its watches can send more events. The
-    /// variant's name is kept for compatibility.
+    /// A client's connection has become writable again, so its watches can send more events. The
+    /// variant is part of the public API, so it can't get a clearer name.
     Room { connection: u64 },
     /// A reading of the wall clock, in milliseconds since the Unix epoch.
     Wall(u64),

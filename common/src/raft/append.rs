@@ -39,8 +39,8 @@ pub(super) enum FedOutcome {
     /// The relayed entries were ignored, because this node is a voter, and voters accept entries
     /// only from the leader.
     Ignored,
-    /// The relayed entries were appended to the log and committed, as far as the disk had space for
-    /// them.
+    /// The relayed entries were accepted, and this node has committed those that it appended. If
+    /// its disk was too full, that may be only some of them, or none.
     Committed,
     /// The relayed entries were rejected, because this node's log lacks the entry that precedes
     /// them.
@@ -214,7 +214,8 @@ impl Raft {
             return Err(CommittedEntryConflict);
         }
         if let Payload::Configuration(configuration) = &entry.payload {
-            // "a server always uses the latest configuration in its log" (thesis §4.1; M1).
+            // "a server always uses the latest configuration in its log" (thesis §4.1; case M1 in
+            // `spec/PROPERTIES.md`).
             self.configurations.append(index, (**configuration).clone());
         }
         self.append(entry);

@@ -29,9 +29,9 @@ const RETRY_HEARTBEATS_MAX: u32 = 100;
 /// take the bandwidth from other traffic.
 const RETRY_DURATION_FACTOR: u32 = 8;
 
-/// The limit on the bytes of Raft entries that are rewritten at the end of the write-ahead log. A
-/// few old entries can keep a whole segment from being deleted, and copying them is cheaper than a
-/// snapshot. Above this limit, a snapshot is taken instead.
+/// A few old Raft entries can keep a whole segment of the write-ahead log from being deleted. Up to
+/// this many bytes of them are copied to the end of the log, which frees the segment. That is
+/// cheaper than a snapshot, which is taken if there are more.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 /// The most Raft log entries that one flush drops from memory. This keeps the pause short: freeing
@@ -77,9 +77,10 @@ pub(super) struct SnapshotTracker {
     due_since: Option<Time>,
     /// The size of the commands and configurations that were applied since the last snapshot.
     pub(super) applied_bytes: u64,
-    /// How many snapshots causal mode has written since Raft's last one. The two share a
-    /// write-ahead log, and a segment can be deleted only when neither needs it. A high count
-    /// suggests that Raft is the one that keeps old segments alive.
+    /// How many snapshots causal mode has written since Raft's last snapshot.
+    ///
+    /// Raft and causal mode share one write-ahead log. A high count suggests that only Raft's
+    /// entries still keep old segments from being deleted. It then triggers `release_old_segments`.
     passed: u32,
     sending: BTreeMap<NodeId, SnapshotTransfer>,
 }
@@ -170,9 +171,9 @@ impl SnapshotTracker {
 }
 
 impl Raft {
-    /// Starts a snapshot if it is time for one, and otherwise returns `None`. Returns the id of the
-    /// last applied entry and the membership at that entry. The caller must write both into the
-    /// snapshot, along with the state.
+    /// Starts a snapshot if one is due. Returns the id of the last applied entry and the membership
+    /// at that entry, which the caller must save along with the state. Returns `None` if no
+    /// snapshot was started.
     pub(crate) fn begin_snapshot(&mut self, now: Time) -> Option<(EntryId, Configuration)> {
         let index = self.last_applied;
         let every = self.config.snapshot_every;
@@ -240,22 +241,25 @@ impl Raft {
         })
     }
 
-    /// Whether to take an early snapshot to free memory, because the log entries kept for a
-    /// disconnected voter have piled up. Only applied entries that no snapshot covers count. They
-    /// must reach both a fraction of the state's size, and twice the log's usual size in memory.
+    /// Whether to take an early snapshot to free memory, because log entries have piled up for a
+    /// disconnected voter. Only applied entries that no snapshot covers are counted.
     ///
-    /// The threshold differs slightly between voters, which staggers their snapshots. The usual
-    /// further delay is skipped, because the log would keep growing. The result is false once all
-    /// voters are connected, so that no early snapshot disturbs their catching up.
+    /// Voters normally take turns with their snapshots. An early one does not wait for its turn,
+    /// because the log would keep growing. Instead, each voter has a slightly different threshold.
+    ///
+    /// Returns false once all voters are connected, so that no early snapshot disturbs their
+    /// catching up.
     fn is_log_piling_up(&self) -> bool {
         let uncovered = self.log.bytes_behind(self.snapshots.index);
         let releasable = uncovered.saturating_sub(self.unapplied_bytes());
         let head_start = releasable / 10 * self.snapshot_rank();
+        // The entries must reach twice the log's usual size in memory, and also a fraction of the
+        // state's size.
         let bytes_min = (self.config.keeping.log_memory_bytes as u64).saturating_mul(2);
         let threshold = bytes_min.max(self.machine.bytes / PILED_UP_PARTS);
         let is_absent = |voter| voter != self.config.node && !self.is_connected(voter);
-        // `is_snapshot_old` requires that many entries were applied since the last snapshot was
-        // finished. So a slow disk does not write snapshots back to back.
+        // Check `is_snapshot_old` too, so that a slow disk does not write snapshots back to back.
+        // It ignores the entries that were applied while the last snapshot was being written.
         releasable + head_start >= threshold
             && self.is_snapshot_old()
             && self.configuration().voters().any(is_absent)
@@ -341,19 +345,19 @@ impl Raft {
         }
     }
 
-    /// Counts a snapshot that causal mode has written. Causal mode shares the write-ahead log with
-    /// Raft. After a few such snapshots, Raft may be the only one that still needs the log's old
-    /// segments, so it releases them.
+    /// Counts a snapshot that causal mode has written. Raft shares its write-ahead log with causal
+    /// mode, and uses this count to notice when only its own entries keep old segments from being
+    /// deleted.
     pub(super) fn on_causal_written(&mut self) {
         self.snapshots.passed += 1;
     }
 
-    /// Frees old segments of the write-ahead log, which Raft shares with causal mode, when only
-    /// Raft's entries keep them from being deleted.
+    /// Makes old segments of the write-ahead log deletable, when only Raft's entries are still
+    /// needed from them. Causal mode shares that log.
     ///
-    /// If Raft has few entries after its snapshot, it rewrites them at the end of the log. Unlike a
-    /// snapshot, that works even without a majority to commit them. If it has many, it requests a
-    /// new snapshot.
+    /// If few entries follow Raft's last snapshot, they are copied to the end of the log. Copying
+    /// works even without a majority, whereas a snapshot covers only committed entries. If there
+    /// are many entries, a new snapshot is requested.
     pub(super) fn release_old_segments(&mut self, effects: &mut Effects) {
         if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
@@ -395,9 +399,9 @@ impl Raft {
                 self.configurations.append(Index(index), *later);
             }
         }
-        // Update `unsaved.from`, the first log index that still has to be written. The snapshot is
-        // on the disk, so skip the entries that it covers. Later entries keep their status: those
-        // that were already saved must never go missing.
+        // `unsaved.from` is the first log index that still has to be written. Move it past the
+        // snapshot, which is already on the disk, but at most to the end of the log. Don't mark
+        // saved entries after the snapshot as unsaved: they must never go missing from the disk.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
         self.limit_durable_to(end);

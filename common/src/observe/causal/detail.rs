@@ -29,8 +29,8 @@ pub enum CausalDetail {
         behind: Vec<Dot>,
         /// All keys, with their versions.
         held: KeyDots,
-        /// The changes in the last causal-mode record of the write-ahead log, which the node
-        /// replayed at startup.
+        /// The last changes to causal mode's state that reached the disk before this start. They
+        /// are the content of the final record that the node has replayed from its write-ahead log.
         last: Vec<Redone>,
     },
     /// The members of the cluster, as far as this node knows.
@@ -119,23 +119,23 @@ pub enum CausalDetail {
     /// A marker before a `CausalState` event: the state in that event includes changes that are not
     /// on the disk yet.
     Unsynced,
-    /// The node answers a client's read without waiting for a disk sync. The preceding
-    /// `SessionRead` event describes the read.
+    /// The node answers a client's read at once, because the data that it returns is already
+    /// durable. The preceding `SessionRead` event describes the read.
     ReadDurable {
         /// The causal context that the client gets with the reply.
         clock: VectorClock,
     },
-    /// The node replies to a client's write without waiting for another disk sync. The preceding
-    /// `Answer` event describes the reply.
+    /// The node replies to a client's write at once, because the write is already durable. The
+    /// preceding `Answer` event describes the reply.
     AnswerDurable {
-        /// The vector clock of the writes that are on this node's disk. The reply gives it to the
-        /// client as its causal context. But a client that sent a context normally gets that one
-        /// back, with the new write added.
+        /// The vector clock of the writes that are on this node's disk. The reply uses it as the
+        /// causal context if the client sent no context, or if a deletion found nothing to delete.
         clock: VectorClock,
     },
 }
 
-/// The details of a client's write that only a trace records.
+/// Extra fields for the trace event of a client's write, such as its dependencies and its causal
+/// context. Ordinary logs omit them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Made {
     /// The ids of the writes that this write depends on, which every node must apply first. Lists
@@ -192,8 +192,8 @@ pub enum Redone {
         key: Key,
         /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// The ids of the writes that this write depends on, which every node must apply first.
-        /// Lists only those that the writing node had seen since its own previous write.
+        /// The ids of the writes that every node must apply before this one. Dependencies of the
+        /// same node's previous write are omitted, because that write is always applied first.
         past: Vec<Dot>,
         lamport: u64,
         /// Whether the write is a deletion, which adds no version.
@@ -207,7 +207,8 @@ pub enum Redone {
         clock: VectorClock,
         lamport: u64,
     },
-    /// The node merged a chunk of a peer's state, with these keys and versions.
+    /// The node merged one chunk of a peer's state into a staging copy, which goes live at
+    /// `EndSync`. Lists the keys that changed, each with its versions in that copy.
     Stage(KeyDots),
     /// The node finished copying a peer's state.
     EndSync,

@@ -23,14 +23,14 @@ use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
 use crate::time::Time;
 
-/// How many election timeouts a voter's copy of the absence times stays valid while there is a
-/// leader. These times say how long each absent member has been away. The leader resends them once
-/// per election timeout, so a much older copy is obsolete.
+/// The leader tells the voters how long each absent member has been away. While there is a leader,
+/// a voter discards that report after this many election timeouts. A new report is due every
+/// election timeout, so a much older one is obsolete.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// How many election timeouts a voter's copy of the absence times (how long each absent member has
-/// been away) stays valid without a leader. It must expire, because the voter may have been cut off
-/// while those members returned.
+/// While there is no leader, a voter keeps the last leader's report of absent members for this many
+/// election timeouts. It can't keep the report for ever: the voter may be cut off, and those
+/// members may have returned meanwhile.
 const LEADERLESS_TIMEOUTS: u32 = 60;
 
 /// How long each absent member has been away, which decides when it loses its vote or is removed.
@@ -63,8 +63,8 @@ pub(in crate::raft) struct SeatTimes {
     /// How long an absent voter normally keeps its vote: `--seat-after`, but at least one election
     /// timeout.
     pub(in crate::raft) usual: Duration,
-    /// The shorter grace period, for a voter that has shut down cleanly or keeps failing. After it,
-    /// the voter is replaced if a better non-voter is available.
+    /// The grace period for a voter that has shut down cleanly or keeps failing. It is shorter than
+    /// `usual`. Afterwards the voter is replaced, but only if a healthier non-voter is available.
     pub(in crate::raft) short: Duration,
 }
 
@@ -190,9 +190,11 @@ impl AbsenceClocks {
         (had_copies || self.has_copies).then_some(listed)
     }
 
-    /// Returns how long each absent member has been away, for sending to other nodes. Omits a
-    /// member that is connected and has counted as absent for less than an election timeout. Right
-    /// after an election, that is true of healthy members too, until they answer the new leader.
+    /// Returns how long each absent member has been away, for sending to other nodes.
+    ///
+    /// A member also counts as absent while it is connected but has not caught up. Such a member is
+    /// listed only after one election timeout. Otherwise every election would put healthy members
+    /// on the list, until they answer the new leader.
     fn listed(&self) -> Vec<(NodeId, MemberAbsence)> {
         let all = self.clocks.iter().map(|(node, absence)| (*node, *absence));
         all.filter(|(_, absence)| !absence.down.is_zero() || absence.idle >= self.timeout).collect()

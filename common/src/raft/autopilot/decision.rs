@@ -35,8 +35,8 @@ pub(in crate::raft) enum Step {
     Transfer(Option<NodeId>),
 }
 
-/// Why the set of voters has not settled yet, so that an operator should wait before stopping a
-/// member.
+/// A reason why the set of voters may still change. While there is one, an operator should not stop
+/// a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Pending<'a> {
     /// A change of the voters is in progress: it is not committed yet, or a surplus voter has yet
@@ -86,11 +86,11 @@ pub(in crate::raft) fn successors_in_time<'f, 'a>(
     wanted_voters(facts, facts.seats, Basis::Future).into_iter().filter(|member| !member.votes())
 }
 
-/// Whether the voters that are shutting down must wait until other members have replaced them
-/// (autopilot rule 2). True if both of these hold:
+/// Returns whether voters that are shutting down must be replaced before they may exit.
 ///
-/// - A majority of the voters is up, but no healthy majority would remain after the shutdowns.
-/// - With a different set of voters, a majority would keep running.
+/// That is the case if a majority of the voters is up now, but no healthy majority would be left
+/// without them. It also requires that changing the voters can save the majority. See rule 2 in
+/// `autopilot.rs`.
 fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     let is_sound =
         |voter: &MemberStatus<'_>| claim(facts, voter, Basis::Present) <= Claim::Outgoing;
@@ -134,9 +134,11 @@ fn fallback_for_vacancy<'f, 'a>(
     is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
 
-/// Returns the next step to replace a voter that was already demoted (autopilot rule 5). `best` is
-/// the top-ranked non-voter. If it is healthy and a majority would be up with it, the step promotes
-/// it, or first tests the disks. Otherwise the step promotes `fallback`.
+/// Returns the next step to fill the place of a voter that was demoted (rule 5 in `autopilot.rs`).
+///
+/// The first choice is `best`, the top-ranked non-voter. It must be healthy, and a majority must be
+/// up once it votes. The step promotes it, or first checks that the members' disks can store an
+/// entry. If `best` does not qualify, the step promotes `fallback`, which may be unhealthy.
 fn fill_vacancy(
     facts: &Facts<'_>,
     fallback: &MemberStatus<'_>,
@@ -153,9 +155,12 @@ fn reserved_seats(facts: &Facts<'_>) -> usize {
     facts.reserved.len().min(facts.seats.saturating_sub(facts.voters().count()))
 }
 
-/// Returns the next step towards the wanted set of voters (autopilot rule 3): it demotes a surplus
-/// voter, or works towards promoting the non-voter `successor`. `reserved` is how many voter
-/// positions must stay unfilled, because they are kept for other nodes.
+/// Returns the next promotion or demotion on the way to the wanted set of voters, or a step that
+/// prepares it. Rule 3 in `autopilot.rs` explains the order.
+///
+/// - `successor`: the non-voter that should become a voter next.
+/// - `reserved`: how many voter positions to leave empty for nodes that will replace removed
+///   voters.
 fn move_vote(
     facts: &Facts<'_>,
     basis: Basis,
@@ -180,8 +185,8 @@ fn move_vote(
         return demote(facts, down, Some(successor)).filter(|_| can_commit);
     }
     // To replace a working voter, promote its successor first and demote it afterwards. But wait
-    // while a voter position is reserved for another node: the extra voter would seem to fill that
-    // position.
+    // while a voter position is kept empty for a node that will replace a removed voter. Empty
+    // positions are found by counting the voters, so the extra voter would take that one.
     if reserved > 0 { None } else { promote(facts, successor) }
 }
 
@@ -218,12 +223,14 @@ fn demote(
     after_trial(facts, without(facts, voter), successor, Step::Demote(voter.node))
 }
 
-/// Holds back `step`, a promotion or demotion, until the disks are known to work (autopilot rule
-/// 4). `successor` and a majority of `next`, the voters after the step, must have stored a recent
-/// log entry.
+/// Lets `step`, a promotion or demotion, proceed only once the disks involved are known to work. An
+/// idle disk can hang unnoticed, so members must prove theirs by storing a recent log entry.
 ///
-/// Returns `step` if they have, and otherwise [`Step::Trial`], which runs that test. Returns `None`
-/// if the change can't succeed now.
+/// The proof is needed from a majority of `next`, the voters after the step. It is also needed from
+/// `successor`, the non-voter that is to gain a vote.
+///
+/// Returns `step` if they have given it, and otherwise [`Step::Trial`], which asks for it. Returns
+/// `None` if the change can't succeed now.
 fn after_trial<'f, 'a: 'f>(
     facts: &Facts<'_>,
     next: impl Iterator<Item = &'f MemberStatus<'a>> + Clone,

@@ -24,9 +24,9 @@ use crate::time::Time;
 pub(in crate::raft) const PROBATION_TIMEOUTS_MIN: u32 = 5;
 const PROBATION_TIMEOUTS_MAX: u32 = 60;
 
-/// How many election timeouts a member's failures are remembered after its probation has ended.
-/// Probation is the time after a failure in which other members are preferred as voters. Another
-/// failure while they are remembered leads to a longer probation.
+/// How long a member's failures are remembered once it counts as reliable again, in election
+/// timeouts. If the member fails again within this time, it counts as unreliable for longer than
+/// before.
 const REMEMBERED_TIMEOUTS: u32 = 60;
 
 /// The limit on a member's count of recent failures. At this count, its probation (the time for
@@ -40,8 +40,9 @@ pub(in crate::raft) struct Probations {
     /// The election timeout.
     timeout: Duration,
     members: BTreeMap<NodeId, MemberHistory>,
-    /// When this node last lost a peer connection while it seemed to be isolated itself. A
-    /// connection that was lost at or before this time does not count as a failure of the peer.
+    /// The last time that a peer connection broke and this node seemed to be at fault, for example
+    /// because it could reach no majority. Connections that broke at or before this time are not
+    /// counted against the peers.
     cut_off_at: Time,
 }
 
@@ -52,9 +53,11 @@ struct MemberHistory {
     unlinked_at: Option<Time>,
     incarnation: Option<Incarnation>,
     failures: Option<Failures>,
-    /// When the member seems to have crashed: the time its connection was lost, before it restarted
-    /// without having announced a shutdown. Kept only until the member reports its uptime. The
-    /// crash counts as a failure if that uptime is short.
+    /// The time of a suspected crash of the member, taken as the moment when its connection broke.
+    /// Set when the member comes back from an unannounced restart.
+    ///
+    /// The member's next uptime report clears this. If that uptime is short, the crash is counted
+    /// as a failure.
     crashed_at: Option<Time>,
 }
 
@@ -64,13 +67,16 @@ struct MemberHistory {
 #[derive(Debug, Clone, Copy)]
 struct Failures {
     count: u32,
-    /// How long ago the member's last failure was, measured at `noted_at`. A `Time` can't express
-    /// this, because a failure that a peer reports may be older than this node's process.
+    /// The last failure happened this long before `noted_at`.
+    ///
+    /// It is stored as an age because a `Time` can't lie before the start of this process. A
+    /// failure that a peer reports may be older than that.
     age: Duration,
     noted_at: Time,
 }
 
-/// What a new link shows about why the peer was disconnected.
+/// The way in which a peer has returned: for example, after a restart or after merely losing its
+/// connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Return {
     /// The peer has connected for the first time since this node started.
@@ -78,8 +84,8 @@ pub(in crate::raft) enum Return {
     Restarted,
     /// The same process is back after losing its link.
     Reconnected,
-    /// The peer has reconnected without a restart. The lost connection was likely this node's own
-    /// fault, so it is no failure of the peer.
+    /// The peer has reconnected without a restart, and is not blamed for the outage. This node was
+    /// probably the cause: for example, it could reach no majority at the time.
     Excused,
 }
 
@@ -145,9 +151,11 @@ impl Probations {
         failures.map_or(0, |failures| failures.count)
     }
 
-    /// Records the current health of `member`, which is a connected peer or this node. `is_fit`
-    /// means that it has caught up, has disk space and is not shutting down. A stall counts as one
-    /// failure, at the time when it ends.
+    /// Updates the health history of `member`, which is a connected peer or this node.
+    ///
+    /// - `is_fit`: the member has caught up, has disk space and is not shutting down.
+    /// - `is_stalled`: the member is making no progress. When it resumes, one failure is counted
+    ///   against it.
     pub(in crate::raft) fn on_state(
         &mut self,
         now: Time,
@@ -200,19 +208,20 @@ impl Probations {
         (kind, unlinked_at.unwrap_or(now))
     }
 
-    /// Records that `peer` has restarted without having announced a clean stop, so it has probably
-    /// crashed. This counts as a failure only once [`Self::on_uptime`] learns that the restart was
-    /// recent.
+    /// Records a suspected crash: `peer` has restarted without announcing a shutdown.
+    ///
+    /// No failure is counted yet, because this node may have been out of reach and missed the
+    /// announcement. [`Self::on_uptime`] decides that later.
     pub(in crate::raft) fn on_crash(&mut self, peer: NodeId, unlinked_at: Time) {
         self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
     }
 
-    /// Decides from a peer's reported `uptime` whether its unannounced restart ([`Self::on_crash`])
-    /// counts as a failure. If the uptime is short, counts the failure and returns true.
+    /// Counts a suspected crash of `peer` ([`Self::on_crash`]) as a failure, if its `uptime` shows
+    /// that it has only just restarted. Returns whether a failure was counted.
     ///
-    /// A long uptime means that the peer restarted while this node could not reach it. It may then
-    /// have announced a clean shutdown that this node missed. If it did crash, the members that saw
-    /// it have already counted that.
+    /// An older restart is ignored, because it happened while this node could not reach the peer.
+    /// The peer may have shut down cleanly without this node hearing of it. If it did crash, the
+    /// members that saw the crash have counted it.
     pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) -> bool {
         let crashed_at = self.members.get_mut(&peer).and_then(|history| history.crashed_at.take());
         let Some(began) = crashed_at.filter(|_| uptime < self.shortest_probation()) else {

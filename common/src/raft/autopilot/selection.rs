@@ -14,8 +14,8 @@ pub(super) enum Claim {
     Firm,
     Outgoing,
     New,
-    /// The rank of a voter that has shut down cleanly, and may just be rebooting. It ranks below
-    /// healthy non-voters and above unhealthy ones, so only a healthy one replaces it.
+    /// A voter that has shut down cleanly, and may just be rebooting. It loses its vote only to a
+    /// healthy non-voter, not to an impaired or unreliable one.
     Stopped,
     Impaired,
     Overdue,
@@ -28,17 +28,18 @@ pub(super) enum Claim {
     Gone,
 }
 
-/// The assumptions under which the members are ranked when voters are chosen.
+/// How to judge the members' health when choosing voters: with a grace period for absent voters,
+/// strictly as it is now, or as it is expected to become.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Basis {
     /// Rank an absent voter as if it were healthy until its grace period ends, so that a mere
     /// restart does not change the voters.
     Incumbency,
-    /// Voters are ranked by their present state, as observers are. An absent voter gets no grace
-    /// period in which to return.
+    /// When choosing voters, judge every member by its health right now. A voter that is down gets
+    /// no grace period in which to return.
     Present,
-    /// Rank the non-voters as if they had caught up and had no recent failures, to predict which
-    /// will be promoted later. Absent voters keep their rank during their grace period.
+    /// Predict which non-voters will be promoted later, by assuming that they have caught up and
+    /// had no recent failures. Voters are judged as with `Incumbency`.
     Future,
 }
 
@@ -59,8 +60,9 @@ pub(super) fn claim(facts: &Facts<'_>, member: &MemberStatus<'_>, basis: Basis) 
 
 fn present_claim(member: &MemberStatus<'_>) -> Claim {
     match (member.condition, member.reliability) {
-        // Among the voters that are stopping, replace the leader last. Replacing it needs an
-        // election, and there may be no time for one before it exits.
+        // A stopping leader gets `Unfit`, which ranks above the `Gone` of other stopping voters, so
+        // it is replaced last. Replacing it needs an election, and there may be no time for one
+        // before it exits.
         (Condition::Stopping, _) if member.seat == Seat::Leader => Claim::Unfit,
         (Condition::Down | Condition::Stopping, _) => Claim::Gone,
         (Condition::CatchingUp | Condition::Full, _) => Claim::Unfit,

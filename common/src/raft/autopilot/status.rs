@@ -68,8 +68,8 @@ pub(in crate::raft) enum Reliability {
 /// vote or is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Grace {
-    /// The member is present, or has not yet been absent for long enough to lose its vote or be
-    /// removed.
+    /// The grace period has not run out. The member is either present, or has been absent only
+    /// briefly.
     Running,
     /// A voter has stopped cleanly, and has been down for longer than a restart of its daemon
     /// takes. Its machine may be rebooting.
@@ -87,8 +87,8 @@ pub(in crate::raft) enum Grace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) struct Vacancy {
     pub(in crate::raft) demoted: NodeId,
-    /// The non-voter that the leader chose to replace the demoted voter, after testing its disk.
-    /// `None` if it has failed since, or if this node is not the leader that chose it.
+    /// The non-voter that was chosen to take over the vote of `demoted`, and whose disk was tested.
+    /// `None` if that non-voter has failed since. Also `None` if another leader made the choice.
     pub(in crate::raft) successor: Option<NodeId>,
 }
 

@@ -9,10 +9,11 @@ use crate::time::Time;
 /// How long a node that wants to exit waits for the followers to confirm its stop notice.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest interval at which a stopping node tells the leader that it will keep running after
-/// all, for a change of the voters. It does so by repeating its shutdown announcement, which
-/// cancels the leader's permission to exit. A leader that does not need the node permits it again
-/// at once, so without this pause the two would loop.
+/// The minimum time between two offers by a stopping node to postpone its exit.
+///
+/// A node makes this offer if it already has the leader's permission to exit, but finds that a
+/// change of the voters needs it. A leader that does not need the node renews the permission at
+/// once. Without this pause, the two would loop.
 const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -27,8 +28,8 @@ pub(in crate::raft) struct StopNotices {
     confirmed: BTreeSet<NodeId>,
     /// When the daemon asked this node to shut down; `None` if it has not.
     due_since: Option<Time>,
-    /// When this stopping node last told the leader that it will keep running after all, because it
-    /// is needed for a change of the voters. Used to limit how often it does so.
+    /// When this node last handed back the leader's permission to exit, because a change of the
+    /// voters still needed it. Used to rate-limit that.
     returned_at: Option<Time>,
 }
 
@@ -85,9 +86,11 @@ impl StopNotices {
         self.confirmed.remove(&peer);
     }
 
-    /// Whether this stopping node may tell `leader` that it will keep running after all, to help
-    /// with a change of the voters. That applies only if the leader has already permitted it to
-    /// exit, and at most once per [`RETURN_INTERVAL`].
+    /// Whether this stopping node may now hand back the permission to exit that `leader` gave it.
+    /// It does so when it finds that a change of the voters can't commit without it.
+    ///
+    /// The node must hold that permission, and may hand it back at most once per
+    /// [`RETURN_INTERVAL`].
     pub(in crate::raft) fn can_return_to(&self, now: Time, leader: NodeId) -> bool {
         let has_paused = self.returned_at.is_none_or(|at| now.since(at) >= RETURN_INTERVAL);
         has_paused && self.is_confirmed_by(leader)
