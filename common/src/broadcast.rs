@@ -141,12 +141,13 @@ pub(crate) struct BroadcastReplica {
     rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
-    /// A hash of the ids and incarnations (start counts) of this node and its connected peers. If
-    /// all members report the same hash, a starting node knows that all are connected with each
-    /// other.
+    /// A hash of the set of this node and its connected peers, each with its id and start count.
+    ///
+    /// Members that report the same hash see the same set. If all members do, each is in every
+    /// other's set, so all are connected. A starting node checks this.
     mesh: u64,
-    /// Whether this node's disk is full. That is only reported: broadcast writes don't use the
-    /// disk.
+    /// Whether this node's disk is full, for status reports and heartbeats. It does not block
+    /// broadcast writes, which don't use the disk.
     disk_full: bool,
 }
 

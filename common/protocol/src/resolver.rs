@@ -147,11 +147,11 @@ pub fn integer(value: &[u8]) -> Option<i64> {
 struct ExactNumber {
     /// The integer part, rounded towards zero.
     whole: i128,
-    /// The tie-breaker for numbers with the same integer part (`whole`): the fractional part. For a
-    /// float too large for `whole`, it is the entire float.
+    /// The fractional part, encoded as an integer that sorts like the fraction. The encoding is the
+    /// IEEE 754 bits of the absolute value, negated for a negative number.
     ///
-    /// It is stored as the IEEE 754 bits of the absolute value, negated for a negative number.
-    /// These integers sort in the same order as the floats.
+    /// A float beyond the range of `whole` is encoded here in full, so that such floats still sort
+    /// correctly.
     rest: i64,
 }
 

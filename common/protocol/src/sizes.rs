@@ -35,9 +35,11 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// for a request.
 pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
-/// The maximum length of a request line. It has room for two values in base64, as in a put with
-/// `if_value`, plus keys and options. One value may have `RAFT_VALUE_BYTES_MAX` bytes, and the
-/// other [`VALUE_BYTES_MAX`].
+/// The maximum length of a request line.
+///
+/// A put with `if_value` carries two values, plus a key and options. In base64, there is room for
+/// one value of `RAFT_VALUE_BYTES_MAX` and one of [`VALUE_BYTES_MAX`], in either role. Two of the
+/// larger size don't fit.
 pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The maximum JSON length of a value of [`VALUE_BYTES_MAX`]. This is the length of its base64,
@@ -65,12 +67,14 @@ pub const RAFT_RECORD_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// example, a key with its value, or a write with its result.
 pub const ITEM_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
-/// The size at which causal mode stops adding writes to one commit to its log on disk. The last
-/// addition may take the commit past this size.
+/// Causal mode saves writes to disk in batches. A batch counts as full once it reaches this size,
+/// so its last writes may take it past this size.
 pub const CAUSAL_COMMIT_BYTES: usize = 16 * 1024 * 1024;
 
-/// The maximum size of one commit to causal mode's log on disk. It leaves room for the last writes,
-/// which may take the commit past [`CAUSAL_COMMIT_BYTES`].
+/// The hard size limit of a batch of writes that causal mode saves to disk.
+///
+/// A batch counts as full at [`CAUSAL_COMMIT_BYTES`]. The extra room is for the writes that take it
+/// over that threshold.
 pub const CAUSAL_RECORD_BYTES_MAX: usize = CAUSAL_COMMIT_BYTES + 4 * FRAME_BYTES_MAX;
 
 /// The maximum size of a dot, which identifies a write in causal mode: two numbers in postcard's

@@ -37,7 +37,8 @@ pub struct EntryId {
     pub index: Index,
 }
 
-/// The time at which the leader proposed a Raft log entry, by two clocks.
+/// When the leader proposed a Raft log entry, both as wall-clock time and as the cluster's running
+/// time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The time in milliseconds on the Raft log's own clock, which advances only while the cluster
@@ -55,8 +56,8 @@ pub enum Ballot {
     Pre,
     /// A vote in a regular election.
     Real,
-    /// A vote in an election that the leader requested to transfer leadership. Voters must not
-    /// refuse it because they still hear from that leader.
+    /// A vote in an election that the leader itself requested, to hand over leadership. Voters
+    /// normally refuse to vote while they hear from a leader, but that rule does not apply here.
     Transfer,
 }
 

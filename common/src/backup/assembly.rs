@@ -45,9 +45,11 @@ pub(super) struct RestoreAssembler {
     /// Whether the last incremental backup was applied only in part, because the moment to restore
     /// lies within it.
     is_partial: bool,
-    /// A fallback source of leases for a restore that stops partway through an incremental backup:
-    /// the leases at that backup's end. Needed if the backup does not record when each lease was
-    /// granted, because restored keys may be attached to them.
+    /// The leases as of the end of the last incremental backup. Filled only if the restore stops
+    /// before that end.
+    ///
+    /// Some backups don't record when each lease was granted. A restored key may then need a lease
+    /// that is found only here.
     later_leases: Vec<lease::Row>,
     causal: causal::store::Store,
     broadcast: broadcast::store::Store,
@@ -87,9 +89,11 @@ impl RestoreAssembler {
         &self.summary
     }
 
-    /// Applies an incremental backup, stopping after `count` steps. A step is one change of raft
-    /// mode's state. Pass a `count` above the number of steps to apply the whole backup, including
-    /// its keys in causal and broadcast mode.
+    /// Applies the first `count` steps of an incremental backup. Each step is one change in raft
+    /// mode.
+    ///
+    /// The backup's end counts as one more step, which brings the keys in causal and broadcast
+    /// mode. So to apply the whole backup, `count` must exceed `section.steps.len()`.
     pub(super) fn add_section(
         &mut self,
         section: IncrementalBackupSection,
@@ -117,9 +121,12 @@ impl RestoreAssembler {
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
-        // Apply the rest of the incremental backup: its final leases, locks, mode rules and
-        // non-raft keys. A restore that stops partway gets here only if it needs the final mode
-        // rules, because the earlier rules put a restored raft key in another mode.
+        // Apply what the incremental backup stores at its end: leases, locks, the replication mode
+        // of each prefix, and the keys outside raft mode.
+        //
+        // A restore that stops earlier normally skips this. But suppose that a prefix was switched
+        // to raft mode during the backup, and one of its keys was just restored. That key is valid
+        // only with the prefix's new mode, which is stored here.
         if !is_marked {
             self.clear_tables_for(&summary.head);
         }
@@ -147,8 +154,10 @@ impl RestoreAssembler {
         }
     }
 
-    /// Applies changes from an incremental backup. Returns the changed keys if the restore stops
-    /// within that backup (`is_partial`), and an empty list otherwise.
+    /// Applies changes from an incremental backup, and returns the keys that they changed.
+    ///
+    /// The keys are needed only if the restore stops partway through the backup. So the list is
+    /// left empty unless `self.is_partial` is set.
     fn add_steps(&mut self, steps: impl Iterator<Item = RestoreStep>) -> Vec<Key> {
         let mut changed = Vec::new();
         for RestoreStep { revision, unix_ms, log_ms, items } in steps {
@@ -272,9 +281,13 @@ impl RestoreAssembler {
         Ok((contents, warning))
     }
 
-    /// Fills in `leases` when a restore stops partway through an incremental backup. The leases at
-    /// that backup's end replace their older versions, and supply any missing lease that a restored
-    /// key needs. A lease that is still missing gets a default TTL, and a warning is returned.
+    /// Makes sure that `leases` has the lease of every restored key.
+    ///
+    /// A restore that stops partway through an incremental backup may lack leases that are stored
+    /// only at the backup's end. This takes them from there, and also updates the known leases from
+    /// there.
+    ///
+    /// If a lease is not there either, it gets a default TTL, and a warning is returned.
     fn add_later_leases(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
         let later = std::mem::take(&mut self.later_leases).into_iter();
         let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();

@@ -62,11 +62,13 @@ pub struct Source {
     /// The revision at which the imported history begins: the builder is given every change from
     /// this revision on. `None` for a backup without history.
     pub floor: Option<u64>,
-    /// The index of the last Raft log entry that the source cluster had applied. Lease ids are
-    /// derived from log indexes, so a restored cluster starts at a far higher index.
+    /// The index of the last Raft log entry that the source cluster had applied.
+    ///
+    /// New lease ids are derived from the log index. A restored cluster starts its log far above
+    /// this index, so that it doesn't reuse an old lease id.
     pub index: u64,
-    /// The owner of all leases. If the cluster has access rules, only administrators can use a
-    /// lease that has no owner.
+    /// The user who will own every lease in the backup that is being built. With `None`, only
+    /// administrators can use these leases if the restored cluster has access rules.
     pub lease_owner: Option<Actor>,
 }
 
@@ -282,8 +284,8 @@ impl ImportedChange {
 /// Applies the imported changes to the store. Those from the revision `source.floor` on are also
 /// recorded in history.
 ///
-/// History measures the age of a change with the Raft log's clock (`log_ms`). That clock is set to
-/// zero at the oldest change, so that each change keeps the age that it had in the source.
+/// History expires by the Raft log's clock, `log_ms`. To preserve ages, each change gets as its
+/// `log_ms` the wall-clock time that had passed since the oldest change.
 fn replay(
     state: &mut State,
     mut changes: Vec<ImportedChange>,

@@ -51,8 +51,9 @@ impl Source {
     }
 
     /// Writes the full or incremental backup that `options` requests. Call [`Self::check`] first.
-    /// `then` is the copy of the node's data from which this client's previous backup was written,
-    /// if there is one.
+    ///
+    /// `then` is the node's data as of this client's previous backup, if any. It lets an
+    /// incremental backup leave out what has not changed.
     ///
     /// # Errors
     ///
@@ -130,9 +131,10 @@ fn changes_after<'a>(
     }
 }
 
-/// Returns the items that open an incremental backup. They set the non-key rows (leases, locks and
-/// so on) to their state just before the changes in `steps`. Only the differences from the previous
-/// backup, `then`, are returned; without it, all rows are.
+/// Returns the leases, locks and other non-key rows as they were before the changes in `steps`. An
+/// incremental backup stores these first, as the starting point for its changes.
+///
+/// If `then`, the data at the previous backup, is given, only the differences from it are returned.
 fn first_rows(
     now: &Contents,
     steps: &[&JournalRowDelta],

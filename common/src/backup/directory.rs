@@ -27,16 +27,17 @@ impl Chain {
     /// Finds the backup chains among the file names of a backup directory, oldest first. A chain is
     /// a full backup and the changes after it.
     ///
-    /// A chain that `files` also lists as `SUBDIRECTORY/FILE` is omitted as outdated. Such chains
-    /// are moved to a subdirectory after the cluster is rolled back, but a copy of the directory
-    /// may have them in both places.
+    /// After a rollback of the cluster, outdated chains are moved to a subdirectory. A tool that
+    /// copies the directory but never deletes then has them in both places. So a chain is omitted
+    /// if `files` also lists it as `SUBDIRECTORY/FILE`.
     pub fn among(files: impl Iterator<Item = String>) -> Vec<Self> {
         Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    /// Finds the backup chains among the file names of a directory, even those of which only the
-    /// incremental changes remain. [`Self::among`] skips those; this function lets the caller
-    /// report the missing full backup.
+    /// Lists the backups that have a `.backup` or a `.changes` file among the names in `files`.
+    ///
+    /// Unlike [`Self::among`], it includes a backup whose full `.backup` file is lost, so that the
+    /// caller can report the loss.
     pub fn traces_among(files: &[String]) -> Vec<Self> {
         Self::with_any(&["backup", "changes"], files)
     }
@@ -86,7 +87,7 @@ impl Chain {
         self.file("backup")
     }
 
-    /// The file name of the chain's incremental changes.
+    /// The name of the `.changes` file, which holds the incremental backups after this full backup.
     pub fn changes(self) -> String {
         self.file("changes")
     }
@@ -104,15 +105,16 @@ impl Chain {
         [self.note(), self.changes(), self.full()]
     }
 
-    /// The name of the subdirectory to which older backups are moved if this chain is the first
-    /// after a cluster's rollback. They are moved because they have revisions that the cluster has
-    /// lost.
+    /// The name of the subdirectory for the backups that this full backup makes outdated.
+    ///
+    /// Suppose the cluster is rolled back to an older copy of its data. Earlier backups then hold
+    /// revisions that the cluster has lost. The next full backup moves them to this subdirectory.
     pub(super) fn replaced(self) -> String {
         self.file("replaced")
     }
 
-    /// Builds a file name from the chain's time and revision. It has no colons, which some network
-    /// shares refuse.
+    /// Builds a backup's file name, `TIME_REVISION.ending`. The time has dashes instead of colons,
+    /// which some network shares refuse.
     fn file(self, ending: &str) -> String {
         format!("{}_{}.{ending}", show_unix_ms(self.unix_ms).replace(':', "-"), self.revision)
     }
@@ -123,7 +125,8 @@ impl Chain {
 /// distdb 0.2.0 have no such file.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct BackupChainProgress {
-    /// The length of the chain's file of changes.
+    /// The length of the `.changes` file, which holds the incremental backups, when this progress
+    /// was recorded.
     pub(super) bytes: u64,
     /// The time, by the leader's clock, up to which the backup is known to have all of the
     /// cluster's changes.
@@ -132,8 +135,10 @@ pub(super) struct BackupChainProgress {
     /// written.
     pub(super) is_replaced: bool,
     /// When the full backup was taken, by the clock of the machine that runs `backup --follow`.
-    /// Recorded only if that clock disagreed with the leader's, so that one wrong clock can't make
-    /// the backup expire early.
+    /// `None` if that clock agreed with the leader's.
+    ///
+    /// A backup expires only once it is too old by both clocks. So one wrong clock can't get it
+    /// deleted early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) own_ms: Option<u64>,
 }
@@ -160,10 +165,13 @@ impl BackupChainProgress {
 /// simpler form of [`restore_moment`]: it returns no warnings, and its errors don't name the
 /// damaged file.
 ///
+/// If no backup was running at the requested time, the last state before that time is restored.
+///
 /// # Errors
 ///
-/// Fails if a needed file is damaged or can't be opened, or if `until` selects no single state. A
-/// time in a gap or after the end is not an error: it selects the last state before it.
+/// Fails if a needed file is damaged or can't be opened. Also fails if the backups lack the
+/// requested revision, or begin after the requested time. A time that occurred twice, because a
+/// clock was set back, may be refused too.
 pub fn restore_from<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,
@@ -187,8 +195,10 @@ pub struct Keep(Vec<(Duration, Duration)>);
 /// Which files of a chain the retention policy no longer needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surplus {
-    /// Delete the incremental changes, but keep the full backup. The retention policy never chooses
-    /// this, because a state that it must keep may exist only in those changes.
+    /// The incremental backups, but not the full backup before them.
+    ///
+    /// No code produces this variant. A state that must be kept may exist only in the incremental
+    /// backups, so they are deleted only together with the full backup.
     Changes,
     All,
 }
@@ -224,8 +234,8 @@ impl Keep {
         surplus.into_iter().map(|at| (chains[at], Surplus::All)).collect()
     }
 
-    /// The retention policy's pairs of a maximum age and the interval between the states that are
-    /// kept up to that age.
+    /// The policy as `(age, interval)` pairs. Each means: keep one state per `interval`, until it
+    /// is `age` old.
     pub(super) fn spans(&self) -> &[(Duration, Duration)] {
         &self.0
     }

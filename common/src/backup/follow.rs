@@ -60,8 +60,10 @@ pub enum Answer {
     Piece(BackupPiece),
     /// The node no longer has the requested changes: the error `compacted`.
     Compacted,
-    /// The node has not reached the requested revision, even after a linearizable read: the error
-    /// `behind`. A timeout must not be reported as this.
+    /// The cluster's data is older than the requested revision, as after a rollback.
+    ///
+    /// Use this only if a linearizable read got the error `behind`, and never for a timeout. It
+    /// makes `backup --follow` assume a rollback and start a new full backup.
     Behind,
 }
 
@@ -130,9 +132,11 @@ pub struct Follower<F> {
     /// which the last stored backup was requested, and that backup's timestamp in Unix
     /// milliseconds.
     clock: Option<(Time, u64)>,
-    /// A reference point for computing this machine's wall-clock time: a reading in Unix
-    /// milliseconds, and the matching monotonic time. The latter is `None` until the next call of
-    /// `step` fills it in.
+    /// The last reading of this machine's wall clock, in Unix milliseconds, and the monotonic time
+    /// from which to count on.
+    ///
+    /// The reading is supplied without a monotonic time. So that part starts as `None`, and the
+    /// next `step` sets it to its `now`.
     own_clock: (u64, Option<Time>),
     /// Whether expired backups have been deleted at least once since `backup --follow` started.
     has_pruned: bool,
@@ -144,8 +148,10 @@ struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
     /// When the full backup was taken, by the clock of the machine that runs `backup --follow`.
-    /// Recorded only if that clock disagreed with the leader's, so that one wrong clock can't make
-    /// the backup expire early.
+    /// `None` if that clock agreed with the leader's.
+    ///
+    /// A backup expires only once it is too old by both clocks. So one wrong clock can't get it
+    /// deleted early.
     own_ms: Option<u64>,
     last: Summary,
     /// The length of the chain's file of changes.
@@ -156,8 +162,9 @@ impl<F: Folder> Follower<F> {
     /// Opens a backup directory, to continue its newest backup if that is intact. `unix_ms` is the
     /// current time by this machine's clock.
     ///
-    /// The previous run may have stopped because the disk was full. So expired backups are deleted
-    /// before anything is written, as soon as a node's reply gives the leader's time.
+    /// Expired backups are not deleted yet: they are dated by the leader's clock, which only a
+    /// node's reply reveals. They are deleted before that reply is stored, which frees space in
+    /// case the disk is full.
     ///
     /// # Errors
     ///
@@ -228,9 +235,11 @@ impl<F: Folder> Follower<F> {
         Ok(())
     }
 
-    /// Records in the progress file that the backup is complete up to `until_ms`, by the leader's
-    /// clock. The last [`Self::step`] must have shown that. A restore can then tell an idle cluster
-    /// from a gap in the backup.
+    /// Records on disk that the backup has all changes up to `until_ms`, by the leader's clock.
+    /// Without this record, a restore can't tell an idle cluster from a backup that had stopped.
+    ///
+    /// Call this after a successful [`Self::step`], with a time no later than the start of that
+    /// step.
     ///
     /// # Errors
     ///
@@ -326,11 +335,12 @@ impl<F: Folder> Follower<F> {
         Some(self.own_ms(now)).filter(|own_ms| own_ms.abs_diff(leader_ms) > SET_BACK_MS_MAX)
     }
 
-    /// Prepares the backup directory for the new full backup `new`:
+    /// Makes `new` the newest full backup in the directory, by moving those that sort after it to a
+    /// subdirectory. Such backups exist after a rollback of the cluster, because backups sort by
+    /// revision.
     ///
-    /// - Checks that the directory belongs to the same cluster.
-    /// - Cuts a partly written incremental backup off the newest file of changes.
-    /// - Moves the backups that would sort after `new` into a subdirectory.
+    /// It first checks that the directory belongs to this cluster, and removes any half-written
+    /// incremental backup.
     fn move_newer_chains_aside<E>(
         &mut self,
         new: Chain,

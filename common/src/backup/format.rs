@@ -47,8 +47,9 @@ const FORMAT: u16 = 1;
 const CHUNK_BYTES: usize = 64 * 1024;
 const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-// Checks that a backup's header fits into one frame (a compressed block). The header lists up to
-// `STEPS_MAX + 1` log positions (`JournalEntryPosition`). Each is five numbers of up to 10 bytes.
+// Checks that the largest header of a backup fits into one compressed block. The header lists a
+// position for each of up to `STEPS_MAX` log entries, plus one for its start. A position is five
+// numbers of up to 10 bytes. `CHUNK_BYTES` is the allowance for the header's other fields.
 const _: () = assert!((STEPS_MAX + 1) * 5 * 10 + CHUNK_BYTES < PLAIN_BYTES_MAX);
 
 /// How many zero bytes an unreadable backup file must end in to count as torn by a power cut, and
@@ -148,16 +149,18 @@ pub(super) struct BackupSectionMetadata {
     /// `others` covers the keys in causal and broadcast mode.
     pub(super) tables: u64,
     pub(super) others: u64,
-    /// The time since the node last took or checked for a backup for the same client, by a
-    /// monotonic clock; `None` if unknown. The node applied all changes in this incremental backup
-    /// within that time.
+    /// An upper bound for the time in which the node applied the changes in this incremental
+    /// backup; `None` if unknown. It is the time since the client's previous backup request, by the
+    /// node's monotonic clock.
     pub(super) interval_ms: Option<u64>,
     /// Whether the node made this backup without consulting a quorum, so that it may lack committed
     /// writes.
     pub(super) is_stale: bool,
-    /// Tells a point-in-time restore when this incremental backup's non-key rows (leases, locks and
-    /// so on) changed. Each element is one Raft log entry, in order, with the number of rows that
-    /// it changed. The first element is special: it counts the rows that changed at an unknown
+    /// The Raft log entries that changed leases, locks or other non-key rows during this
+    /// incremental backup, in order. Each says how many of the backup's rows belong to it, so that
+    /// a restore can stop between two entries.
+    ///
+    /// Before them comes one extra element, which counts the rows that changed at an unknown
     /// earlier time.
     pub(super) marks: Vec<JournalEntryPosition>,
 }
@@ -185,9 +188,9 @@ impl Summary {
         }
         let start = self.detail.as_ref().and_then(|detail| detail.start);
         let Some((start, end)) = start.zip(before.detail.as_ref().map(|detail| detail.end)) else {
-            // One of the two backups has no hash of its keys to compare. If this backup holds only
-            // differences, accept it: a node writes differences only against a backup that the same
-            // process has sent. Otherwise the answer is unknown.
+            // There are no hashes to compare. But suppose this backup holds only differences
+            // (`!is_whole`). The node then computed them from the very backup that it had sent
+            // before, so the two must fit. Otherwise the answer is unknown.
             return (!is_whole).then_some(true);
         };
         let times = start.changed_ms.zip(end.changed_ms);

@@ -17,10 +17,12 @@ use crate::ops::keys::Moment;
 /// backup, and those must not be issued again.
 pub const REVISION_GAP: u64 = 1 << 32;
 
-/// The mask of the cluster id bits that a broadcast-mode cluster keeps when it is restored from a
-/// backup. `backup --follow` uses them to recognize the restored cluster as the old one's
-/// successor. Other clusters are recognized by a jump in their revision, which broadcast mode
-/// lacks.
+/// The bits of the cluster id that a broadcast-mode cluster keeps when it is restored from a
+/// backup.
+///
+/// `backup --follow` must tell a restored cluster from an unrelated one. A restore normally shows
+/// in a huge revision, but broadcast mode has no cluster-wide revision. So these bits serve
+/// instead.
 const INHERITED_ID_BITS: u64 = 0xffff_ffff;
 
 /// The result of restoring a backup.
@@ -84,12 +86,14 @@ pub enum RestoreError {
     Other(#[from] BackupError),
 }
 
-/// Restores the moment `until`, or the newest one, from the `chains` of a directory. `open` opens a
-/// file by name. Also returns warnings if the result may not be exact.
+/// Restores the cluster's data from a backup directory, as of the revision or time `until`. With
+/// `None`, it restores the newest data. Also returns warnings if the result may not be exact.
+///
+/// `chains` lists the directory's backups, and `open` opens one of its files by name.
 ///
 /// # Errors
 ///
-/// Fails if a needed file is damaged or can't be opened, or if no chain has the moment.
+/// Fails if a needed file is damaged or can't be opened, or if no backup covers `until`.
 pub fn restore_moment<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,
@@ -138,10 +142,10 @@ fn seek_and_replay<R: Read>(
     }
     let (stop, mut warnings) = found?;
     let chain = scans[stop.chain].chain;
-    // distdb 0.2.0 could append an incremental backup that does not continue the previous one, for
-    // example after the cluster was rolled back. Only the hash at the end of that backup reveals
-    // this, and a point-in-time restore may stop before checking it. So verify all backups of the
-    // chain first.
+    // `Doubt::Tables` is a sign that distdb 0.2.0 may have written this incremental backup. That
+    // release could append changes that don't fit the backup before them, as after a rollback. Only
+    // the hash at the end of those changes reveals this, and the restore may stop earlier. So first
+    // verify the backups to their end.
     if warnings.iter().any(|warning| matches!(warning, Doubt::Tables(_)))
         && let Err(damage) = verify_chain(chain, open)
         && matches!(damage.error, BackupError::After(good, _) if good < stop.point.revision)
@@ -166,9 +170,10 @@ fn is_replaced(scan: &Scan) -> bool {
     scan.note.is_replaced
 }
 
-/// Takes the error of the damaged file that keeps a restore from going past `scans[chain]`, if
-/// there is one. That file is either this backup chain's incremental changes, or the next chain's
-/// full backup.
+/// Finds out whether a damaged file explains why the backup `scans[chain]` ends where it does. If
+/// so, removes and returns that file's error.
+///
+/// It checks this backup's `.changes` file first, and then the next full backup.
 fn take_damage(scans: &mut [Scan], chain: usize) -> Option<Damage> {
     let own = scans[chain].damage.take();
     own.or_else(|| scans.get_mut(chain + 1).filter(|next| next.ends.is_none())?.damage.take())
@@ -213,9 +218,11 @@ fn replay_chain<R: Read>(
 
 /// Applies the incremental backups in `changes` to the full backup that is loaded in `parts`.
 ///
-/// `stop` is `None` to apply them all. For a point-in-time restore, it is the number of restore
-/// points to advance, and the requested revision or time. There is a restore point after each step
-/// (change) of an incremental backup, and one at its end.
+/// With `stop` as `None`, it applies them all. With `Some((count, until))`, it stops after `count`
+/// steps. Each change is one step, and so is the end of each incremental backup.
+///
+/// `until` is the revision or time that the user requested. It only serves to label and check the
+/// result.
 fn replay(
     mut parts: RestoreAssembler,
     changes: impl Read,
@@ -272,9 +279,11 @@ pub fn successor(contents: &Contents, draw: u64) -> ClusterId {
     ClusterId(contents.cluster.0 & kept | draw & !kept)
 }
 
-/// Whether `cluster`, which is at `revision`, may have been restored from a backup of the cluster
-/// `other`. A restore leaves one of two signs: a very high revision, or an id that shares its low
-/// bits with the old id.
+/// Whether `cluster` may be the successor of `other`, that is, restored from a backup of it.
+/// `revision` is the current revision of `cluster`.
+///
+/// A restore raises the revision to at least `REVISION_GAP`. In broadcast mode, it keeps the low
+/// bits of the cluster id instead.
 pub(super) fn may_succeed(cluster: ClusterId, revision: u64, other: ClusterId) -> bool {
     revision >= REVISION_GAP || (cluster.0 ^ other.0) & INHERITED_ID_BITS == 0
 }

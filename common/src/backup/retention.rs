@@ -9,8 +9,10 @@ use std::time::Duration;
 use crate::backup::directory::Keep;
 use crate::time::millis;
 
-/// One moment according to two clocks that may disagree: the Raft leader's, and that of the machine
-/// that runs `backup --follow`. In milliseconds since 1970.
+/// The earliest and the latest time at which an event may have happened, in Unix milliseconds.
+///
+/// They are the lower and the higher of two clock readings. One is from the Raft leader, and one
+/// from the machine that runs `backup --follow`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClockReadings {
     earliest_ms: u64,
@@ -23,9 +25,10 @@ impl ClockReadings {
         Self { earliest_ms: leader_ms.min(own_ms), latest_ms: leader_ms.max(own_ms) }
     }
 
-    /// Returns the latest plausible time of this past event, which two clocks have dated. A reading
-    /// is implausible if it is later than both clocks' readings in `now`. Returns `None` if both
-    /// are implausible.
+    /// Returns the latest time at which this past event may have happened.
+    ///
+    /// That is normally `latest_ms`. If that lies in the future, it came from a wrong clock, and
+    /// `earliest_ms` is used. Returns `None` if that lies in the future too.
     fn latest_by(self, now: Self) -> Option<u64> {
         [self.latest_ms, self.earliest_ms].into_iter().find(|reading| *reading <= now.latest_ms)
     }
@@ -39,9 +42,10 @@ pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings)
     for (at, start) in starts.iter().enumerate() {
         let from_ms = start.latest_by(now).map(|_| start.earliest_ms);
         reached_ms = reached_ms.max(start.latest_by(now).unwrap_or(0));
-        // Find when this backup chain ends: normally, when the next one starts. But after the
-        // clocks were set back, the next chain's date is too early, and this one would expire too
-        // soon. So skip chains dated before `reached_ms`, the latest start so far.
+        // A backup starts to age when the next full backup is taken, so find that time. Suppose the
+        // clocks were set back in between. The next backup's date is then too early, and this one
+        // would expire too soon. So skip backups that are dated before this one, or before any of
+        // its predecessors (`reached_ms`).
         let mut later = starts[at + 1..].iter().filter_map(|next| next.latest_by(now));
         let Some(to_ms) = later.find(|next_ms| *next_ms >= reached_ms) else { continue };
         if !is_needed(keep, from_ms.unwrap_or(0), to_ms, now.earliest_ms) {

@@ -9,24 +9,28 @@ use crate::kv::journal::JournalEntryPosition;
 /// continuous coverage. These keys are not backed up change by change, but copied twice a second.
 const COPY_INTERVAL_MS_MAX: u64 = 2_000;
 
-/// How much of the state a backup can restore for a span of time.
+/// Whether a restore to a moment within some period works, and how exact it is. `backup show`
+/// reports this for each period of a continuous backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cover {
-    /// Every moment can be restored. Keys in causal and broadcast mode are as of their last copy,
-    /// which is at most two seconds older.
+    /// The cluster can be restored to any moment of the period.
+    ///
+    /// Keys in causal and broadcast mode are only backed up at intervals. They may be up to two
+    /// seconds older than the requested moment.
     Exact,
-    /// Raft mode's state can be restored to every moment of this period. Keys in causal and
-    /// broadcast mode can't: they are restored from an earlier copy.
+    /// A restore gets everything in raft mode as of the requested moment. Keys in causal and
+    /// broadcast mode may be more than two seconds older.
     Raft,
-    /// Only the keys in raft mode can be restored to every moment of this period. Leases, locks and
-    /// all other data are restored from an earlier copy.
+    /// A restore gets only the keys in raft mode as of the requested moment. Leases, locks and all
+    /// other data come from the last backup before that moment.
     RaftKeys,
-    /// Every moment can be restored, but the backup was taken from a node that may have lagged.
-    /// Changes after the last one that this node had may be missing.
+    /// The backup was taken with stale reads, from a node that may have lagged. A restore works,
+    /// but lacks any writes that this node had not yet received.
     Stale,
-    /// The backup can restore just one moment here, and no span of time around it.
+    /// The backup holds one isolated state. The times just before and after it can't be restored.
     Point,
-    /// Nothing can be restored: no backup was running, or it was deleted because of its age.
+    /// No backup covers the period. Either none was running then, or its files have expired and
+    /// were deleted.
     Gap,
     /// Nothing can be restored, because a file is damaged.
     Damaged,
@@ -120,9 +124,9 @@ fn cover(before: &Summary, after: &Summary, is_marked: bool) -> Cover {
     let is_idle =
         (before.head.revision, before.head.hash) == (after.head.revision, after.head.hash);
     let details = before.detail.as_ref().zip(after.detail.as_ref());
-    // Equal hashes don't prove that leases and locks were unchanged between the two backups: a lock
-    // may have been taken and released. Doing so always raises the revision, so compare the
-    // revisions too.
+    // Find out whether leases, locks and other non-key data stayed the same between the two
+    // backups. Comparing their hash, `tables`, is not enough: a lock may have been taken and
+    // released. That always raises the revision, so compare the revisions too.
     let has_same_tables = before.head.revision == after.head.revision
         && details.map_or(is_idle, |(before, after)| before.tables == after.tables);
     let has_same_others = details.map_or(is_idle, |(before, after)| before.others == after.others);

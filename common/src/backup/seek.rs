@@ -33,8 +33,8 @@ pub enum Doubt {
         show_unix_ms(*.0)
     )]
     Tables(u64),
-    /// The backup lacks the leases of some keys. The fields are the number of these keys, and the
-    /// first of them.
+    /// Some restored keys have a lease that is not in the backup, so their TTL is unknown. Holds
+    /// the number of such keys, and one of them as an example.
     #[error(
         "the backup lacks the TTL of {0} of the keys, such as {key:?}; they expire in an hour \
          unless you put them again",
@@ -79,23 +79,27 @@ pub(super) struct RestorePointSearch {
     /// `next` is the restore point after it.
     found: Option<RestorePoint>,
     next: Option<RestorePoint>,
-    /// Earlier restore points that match the requested time too, because a clock was set back and
-    /// that time occurred twice. `rival` is set when a Raft log entry's exact timestamp shows this.
-    /// `recent_rival` is set when only an estimated time after the last entry shows it.
+    /// An earlier state that also matches the requested time, because a clock was set back.
+    ///
+    /// `rival` is set if the timestamps of Raft log entries show that the time occurred twice.
+    /// `recent_rival` is set if only a node's estimate of the time shows it. The next log entry at
+    /// or before the requested time clears `recent_rival`.
     rival: Option<RestorePoint>,
     recent_rival: Option<RestorePoint>,
     has_passed_entry: bool,
-    /// The time of the last copy of the causal and broadcast keys at or before the restore point
-    /// `found`. A restore gets these keys from that copy, so its warnings report this time.
+    /// The time as of which a restore would get the keys in causal and broadcast mode, for use in
+    /// warnings. These keys are only backed up at intervals, so they can be older than the
+    /// requested time.
     copied_ms: u64,
     entry_ms: u64,
     /// The time of the previous restore point, used to detect that a clock was set back. `set_back`
     /// is the last such jump that was detected.
     last_ms: u64,
     set_back: Option<ClockSetBack>,
-    /// The search's result in the history that a rollback of the cluster discarded. Saved if that
-    /// history has the requested revision, as a fallback in case the history after the rollback
-    /// lacks it.
+    /// The state of this search just before it came across a rollback of the cluster.
+    ///
+    /// A rolled-back cluster reuses revision numbers, so the search continues past a match. If the
+    /// requested revision doesn't occur again, the search falls back to this saved state.
     abandoned: Option<Box<Self>>,
 }
 
@@ -181,8 +185,8 @@ impl RestorePointSearch {
         None
     }
 
-    /// If the moment to restore lies in a gap of the backup or beyond its end, returns the last
-    /// restore point before that moment.
+    /// Checks whether the backup stops short of the requested revision or time, because it ends or
+    /// has a gap. If so, returns the last state that it has before that. Otherwise returns `None`.
     pub(super) fn open_end(&self) -> Option<RestorePoint> {
         let is_covered = |next: RestorePoint| !next.cover.is_missing();
         self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
@@ -231,9 +235,9 @@ impl RestorePointSearch {
             (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
             (None, _, _) => None,
         });
-        // Warn if the backup came from a node that may have lagged, because it may lack writes. If
-        // it has a log entry from after the requested time, nothing is missing: the node had all
-        // earlier entries too.
+        // A backup from a lagging node may lack writes from before the time that the user wants to
+        // restore. No warning is needed if the backup has a log entry from after that time
+        // (`has_passed_entry`). The node then had all earlier entries too.
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
             warnings.push(Doubt::Stale(self.entry_ms));

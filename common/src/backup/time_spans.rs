@@ -2,11 +2,11 @@
 
 use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
-/// If two consecutive restore points are further apart than this, either the cluster was idle or
-/// the clock jumped ahead.
+/// If time advances by more than this between two consecutive states in a backup, the clock may
+/// have jumped ahead. The cluster may also just have been idle.
 ///
-/// The jump is confirmed if the backup later resumes, after a gap, at a time between those two
-/// points. The gap is then reported from the earlier point.
+/// Suppose the times go from 10:00 to 15:00. Then the backup is interrupted, and resumes at 10:30.
+/// So 15:00 was wrong, and the backup is reported to have a gap from 10:00 to 10:30.
 const LEAP_MS: u64 = 2_000;
 
 /// Whether two consecutive restore points are more than [`LEAP_MS`] apart, which may mean that the
@@ -20,11 +20,14 @@ pub(super) fn is_leap(from: Point, to: Point) -> bool {
 #[derive(Default)]
 pub(super) struct RestorableSpans {
     all: Vec<Span>,
-    /// The timestamp of the last Raft log entry seen in the backup, and the index of its period in
-    /// `all`. Times recorded after it are estimates, which the next entry may correct.
+    /// The last Raft log entry seen so far: its timestamp, and the index of the element of `all`
+    /// that contains it.
+    ///
+    /// Only log entries have exact times. So when the next entry arrives, the times from this index
+    /// on are capped at that entry's time.
     entry: (u64, usize),
-    /// The intervals in which the clock may have jumped ahead, because consecutive restore points
-    /// are more than [`LEAP_MS`] apart. Each is the earlier point and the later point's time.
+    /// The places in the backup where time advances by more than [`LEAP_MS`] at once, so that the
+    /// clock may have jumped. Each is `(state before the jump, time after the jump)`.
     leaps: Vec<(Point, u64)>,
     last: Option<Point>,
 }
@@ -42,8 +45,8 @@ impl RestorableSpans {
             self.leaps.push((last, point.unix_ms));
         }
         if is_entry {
-            // This restore point is a log entry, so its time is exact. The times recorded since the
-            // previous entry are only estimates, so lower any that are later than this entry.
+            // A Raft log entry has an exact time, whereas the times recorded since the previous
+            // entry are estimates. They belong before this entry, so cap them at its time.
             let estimated = self.all[self.entry.1..].iter_mut();
             for time in estimated.flat_map(|span| [&mut span.from.unix_ms, &mut span.to.unix_ms]) {
                 *time = point.unix_ms.max(self.entry.0).min(*time);

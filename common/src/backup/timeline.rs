@@ -38,7 +38,7 @@ pub struct Scan {
     /// The length of the intact part of the chain's file of changes.
     pub bytes: u64,
     pub damage: Option<Damage>,
-    /// Whether the file of changes ends in a partly written incremental backup.
+    /// Whether the `.changes` file ends in a half-written incremental backup, as after a crash.
     pub(super) is_torn: bool,
     pub(super) note: BackupChainProgress,
 }
@@ -50,10 +50,11 @@ pub struct Point {
     pub unix_ms: u64,
 }
 
-/// A period of time, from `from` to just before `to`, and how much of the cluster's state the
-/// backup can restore for it.
+/// A period in the timeline of a continuous backup, from `from` to just before `to`. `cover` says
+/// whether a restore to a moment in the period works, and how exact it is.
 ///
-/// Periods overlap only if a clock was set back. Where they do, the worse [`Cover`] applies.
+/// If a clock was set back, two periods can contain the same time. The less favourable [`Cover`]
+/// then applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub cover: Cover,
@@ -91,7 +92,8 @@ pub fn survey<R: Read>(
     (scans, spans.into_all())
 }
 
-/// Reads the chains of a directory in order, and calls `each` for every restore point (*stop*).
+/// Reads the backups in a directory, oldest first. Calls `each` for every state to which they can
+/// be restored.
 pub(super) struct RestorePointWalk<F> {
     each: F,
     /// The index of the backup chain that is being read. `count` is the number of restore points
@@ -144,17 +146,20 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scans
     }
 
-    /// Calls `each` for the restore point of the `full` backup that starts a chain. `cover` says
-    /// what can be restored of the time since the previous chain ended.
+    /// Reports the state in the full backup `full` to the callback `self.each`.
+    ///
+    /// `cover` describes the period between the previous backup and this one. It is `Exact` if this
+    /// backup continues seamlessly, and otherwise `Gap` or `Damaged`.
     pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
         let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
         let Head { revision, unix_ms, .. } = full.head;
         self.count = 0;
         self.is_stale = full.is_stale();
         if cover != Cover::Exact {
-            // This full backup does not continue the previous one, so it adds a restore point of
-            // its own. Its time is exact (`is_entry`) unless the node may have lagged. A lagging
-            // node may lack changes from before that time.
+            // Report the gap between the previous backup and this one.
+            //
+            // `is_entry` marks this backup's time as exact, like that of a Raft log entry. That is
+            // wrong for a lagging node, whose data may be older than the backup's date.
             let unix_ms = unix_ms.max(changed_ms.unwrap_or(0));
             let is_entry = !self.is_stale;
             self.entry_ms = if is_entry { self.entry_ms } else { 0 };
@@ -163,12 +168,11 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         self.end(full, if self.is_stale { Cover::Stale } else { Cover::Exact });
     }
 
-    /// Calls `each` for the restore point at the end of a full or incremental backup.
-    ///
-    /// A backup's own time is normally only an estimate. But if it is far before the last log
-    /// entry's time, the leader's clock was set back, and it is reported as exact. Backups written
-    /// by distdb 0.2.0 are exempt, because the leader's clock did not date them.
+    /// Reports the state at the end of a full or incremental backup to the callback `self.each`.
     fn end(&mut self, Summary { head, detail, .. }: &Summary, cover: Cover) {
+        // A backup's date is an estimate, and is normally raised to the time of the last log entry.
+        // But a date far before that entry shows that the leader's clock was set back, so keep it.
+        // This needs a date from the leader's clock (`is_leaders`), which distdb 0.2.0 did not use.
         let is_leaders =
             |detail: &BackupSectionMetadata| head.since.is_none() || !detail.marks.is_empty();
         let went_back = detail.as_ref().is_some_and(is_leaders)
@@ -185,9 +189,10 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         let chain = scan.chain;
         let mut last = first.clone();
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
-        // Read the progress file only after the changes, whose expected length it records.
-        // `backup --follow` may be deleting this backup right now, and deletes the progress file
-        // first. In this order, deleted changes are never mistaken for damage.
+        // Read the progress file after the `.changes` file, because `backup --follow` may be
+        // deleting both right now. If we read it first, it could promise changes that are then
+        // gone, which looks like damage. The progress file is deleted first, so once the changes
+        // are gone, it is too.
         scan.note = BackupChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,

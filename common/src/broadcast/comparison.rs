@@ -38,13 +38,14 @@ use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 use crate::time::Time;
 
-/// The version that introduces two features. Peers that speak this protocol version compare their
-/// copies of the keys. Once the whole cluster is at this version, nodes also drop tombstones.
+/// From this protocol version on, two peers compare their copies of the keys. Dropping tombstones
+/// needs more: the cluster version must have reached this number too.
 pub(super) const VERSION: u32 = 5;
 
-/// How many election timeouts a node with tombstones waits before it starts a comparison of the
-/// members' keys just to drop them. Tombstones can only be dropped after such a comparison. Any
-/// other comparison, or a change of connections, restarts the wait.
+/// How many election timeouts to wait before starting a comparison only for the sake of tombstones.
+///
+/// Tombstones can be dropped only after the members have compared hashes of their keys, and found
+/// them equal. Any other comparison, or a change of connections, restarts the wait.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
 
 /// After this many election timeouts, a round of comparing the members' keys is too old to prove
@@ -66,8 +67,11 @@ pub(super) struct ComparisonRounds {
     outcome: Option<RoundOutcome>,
     /// When this node began or joined the last round of comparing keys.
     begun_at: Option<Time>,
-    /// When this node last joined a round of comparing keys, or restarted the comparison. If that
-    /// is long enough ago, the node starts a round so that it can drop its tombstones.
+    /// When the members last began to compare hashes of their keys, or when this node last
+    /// discarded the results.
+    ///
+    /// Tombstones can be dropped only after such a comparison. So a node with tombstones starts one
+    /// if this time is long enough ago.
     quiet_since: Time,
     /// The Lamport clock up to which tombstones may be dropped. A comparison of the members' keys
     /// has shown that no member still has a value that these tombstones deleted.
@@ -81,10 +85,13 @@ pub(super) struct ComparisonRounds {
 /// heartbeat with the round's number.
 #[derive(Debug)]
 struct OpenRound {
-    /// The snapshot whose hash is compared with the peers': this node's store when it joined the
-    /// comparison round, plus the writes that each peer made before it joined.
+    /// This node's part of a consistent snapshot (Chandy-Lamport), whose hash the members compare.
+    ///
+    /// It starts as a clone of the store. Writes that were still in flight are added: those that a
+    /// peer sent before it announced its own snapshot.
     cut: Store,
-    /// This node's Lamport clock when it joined this round of comparing keys.
+    /// This node's Lamport clock when it took the snapshot `cut`. The lowest such clock of all
+    /// members limits which tombstones may be dropped.
     clock: u64,
     /// The peers that have not yet announced in a heartbeat that they have joined this comparison
     /// round.
@@ -114,8 +121,11 @@ impl ComparisonRounds {
         self.open.is_some()
     }
 
-    /// Adds a peer's write to the snapshot that the current comparison round will hash. Does
-    /// nothing if the peer made the write after it joined the round.
+    /// Adds a peer's write to the snapshot that this node is taking to compare its keys with the
+    /// other members'.
+    ///
+    /// As in Chandy-Lamport, the write belongs there only if the peer sent it before announcing its
+    /// own snapshot.
     pub(super) fn add_to_cut(&mut self, from: NodeId, write: &Write) {
         if let Some(open) = self.open.as_mut().filter(|open| open.awaited.contains(&from)) {
             open.cut.merge(write.clone());
@@ -186,8 +196,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Handles the part of a ready peer's heartbeat that serves to compare copies: the hashes of
-    /// the peer's keys, and its progress in the latest comparison round.
+    /// Compares a peer's keys with this node's, using the hashes in the peer's heartbeat. The peer
+    /// must be serving clients.
+    ///
+    /// If the peer has started a new comparison of all members' snapshots, this node takes its
+    /// snapshot too.
     pub(super) fn on_comparison_report(
         &mut self,
         now: Time,
@@ -218,9 +231,11 @@ impl BroadcastReplica {
             return;
         }
         self.links.get_mut(from).expect("it was just heard").verify();
-        // The peer has the same live keys as this node. But the writes missed from it count as
-        // repaired only if the tombstones match too. A missed deletion may have left just a
-        // tombstone, which this node must still fetch to pass it on to an absent member.
+        // The live keys match. But reset the count of writes missed from this peer only if the
+        // tombstones match too.
+        //
+        // Suppose this node missed the deletion of a key that it never had. It must still fetch the
+        // tombstone, to pass it on to an absent member that has the key.
         if report.hashes == self.store.hashes() {
             self.links.clear_missed_writes(from);
         }
@@ -289,9 +304,11 @@ impl BroadcastReplica {
         self.are_all_present() && self.links.iter().all(|(_, link)| is_equal(link))
     }
 
-    /// Joins the latest round of comparing the members' keys: takes a snapshot of the store, and
-    /// announces that in a heartbeat. A node that can't compare now takes no snapshot. Its
-    /// heartbeat reports the round as finished, so that peers don't wait for it.
+    /// Takes a snapshot of the store, and announces that in a heartbeat. Every member does this
+    /// once per round, and they then compare the hashes of their snapshots.
+    ///
+    /// If this node can't take part now, its heartbeat reports the round as finished, so that peers
+    /// don't wait for it.
     fn join_round(&mut self, now: Time, effects: &mut Effects) {
         self.rounds.begun_at = Some(now);
         self.rounds.quiet_since = now;
@@ -303,9 +320,11 @@ impl BroadcastReplica {
         self.send_heartbeat(effects);
     }
 
-    /// Finishes the current round of comparing keys if all peers have joined it. Then compares the
-    /// hash of this node's snapshot with those that the peers report. If all members agree,
-    /// schedules the dropping of tombstones.
+    /// Compares the hash of this node's snapshot of the keys with the hashes that the peers report
+    /// for theirs. The snapshot is complete, and is hashed, once every peer has announced its own.
+    ///
+    /// If all members have the same keys, none holds a value that an old tombstone must still
+    /// delete. So this schedules the dropping of those tombstones.
     fn evaluate_round(&mut self, now: Time, effects: &mut Effects) {
         if let Some(open) = self.rounds.open.take_if(|open| open.awaited.is_empty()) {
             self.rounds.outcome = Some(RoundOutcome {
@@ -335,12 +354,12 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns the Lamport clock up to which tombstones may be dropped, given `own`, this node's
-    /// result of a round of comparing keys. It is the lowest clock with which any member joined
-    /// that round.
+    /// Returns the Lamport clock up to which tombstones may be dropped, or `None` if none may be.
+    /// It is always `None` if the cluster version is too low to drop them.
     ///
-    /// Returns `Some` only if the cluster drops tombstones, and every member has reported the same
-    /// live keys and the same member list as `own`.
+    /// Each member has taken a snapshot of its keys, and reported its hash and the clock at that
+    /// moment. `own` is this node's report. If all reports have the same live keys and member list,
+    /// the result is their lowest clock.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
         if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
             return None;
@@ -352,8 +371,8 @@ impl BroadcastReplica {
         })
     }
 
-    /// Drops the next batch of tombstones that no member needs any more, as the last comparison of
-    /// their keys has shown. Spec: DropTombstones.
+    /// Drops the next batch of tombstones that no member needs any more. This is the action
+    /// `DropTombstones` in `spec/Tombstones.tla`.
     pub(super) fn drop_tombstones(&mut self, now: Time, effects: &mut Effects) {
         let through = self.rounds.agreed_clock;
         let dropped = self.store.drop_tombstones(through, DROPS_MAX);
@@ -365,18 +384,20 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether this node can stop sending heartbeats to the ready peer `link`, as far as comparing
-    /// their keys is concerned.
+    /// Whether no more heartbeats to the peer `link` are needed for comparing its keys with this
+    /// node's. That is so in three cases:
     ///
-    /// It can also stop while it is merging a peer's keys. No comparison is possible until the
-    /// merge ends, which may take minutes on a slow link.
+    /// - The two copies were found equal, and the peer has finished its comparison and repairs.
+    /// - The peer's release is too old to compare keys.
+    /// - This node is merging a peer's keys. That rules out a comparison, and may take minutes on a
+    ///   slow link.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
         !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()
     }
 
-    /// Explains to an operator why the copies of the ready members may differ; `None` if this node
-    /// knows no reason.
+    /// Explains to an operator why the members that serve clients may hold different broadcast
+    /// keys. Returns `None` if this node knows no reason.
     pub(crate) fn divergence(&self) -> Option<String> {
         if let Some((_, link)) = self.peers_to_merge().next() {
             let name = &link.name;

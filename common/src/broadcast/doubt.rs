@@ -31,9 +31,11 @@ impl BroadcastReplica {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }
 
-    /// Tries to complete this node's keys if they are flagged as possibly incomplete (a [`Doubt`]).
-    /// It begins to merge the keys of each ready peer, except peers with the same flag, which stems
-    /// from the same incomplete copy. A failed merge is retried at the next heartbeat.
+    /// If this node may lack keys, starts to fetch them from the peers that serve clients. A failed
+    /// attempt is retried at the next heartbeat.
+    ///
+    /// A [`Doubt`] names the node whose incomplete copy this node has. Peers with the same `Doubt`
+    /// have that copy too, so they are skipped.
     pub(super) fn consider_doubt(&mut self, now: Time, effects: &mut Effects) {
         if self.sync.doubt.is_none() || self.sync.is_under_way() {
             return;
@@ -48,9 +50,12 @@ impl BroadcastReplica {
         }
     }
 
-    /// Updates the flag that this node may lack keys (its [`Doubt`]), after it has merged the keys
-    /// of the peer `donor`. `theirs` is that peer's flag when the merge began. A starting node
-    /// inherits it. A ready node keeps the smaller of the two, so `None` clears its flag.
+    /// Updates whether this node may lack keys, after it has merged the keys of the peer `donor`.
+    /// `theirs` is `None` if the donor's keys were complete when the merge began.
+    ///
+    /// A starting node has only the donor's keys, so it adopts `theirs`. For a node that serves
+    /// clients, a complete donor ends the [`Doubt`]. If both have a `Doubt`, the one with the lower
+    /// node id and start count wins. All nodes thus converge on one, and stop merging.
     pub(super) fn update_doubt_after_merge(&mut self, donor: NodeId, theirs: Option<Doubt>) {
         self.sync.doubt = if self.ready { self.sync.doubt.min(theirs) } else { theirs };
         if let Some(link) = self.links.get_mut(donor) {

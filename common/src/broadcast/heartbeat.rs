@@ -47,8 +47,8 @@ impl BroadcastReplica {
     /// Handles a peer's connection or disconnection: updates the hash of this node's connections,
     /// and restarts the comparison of keys with the peers.
     ///
-    /// `new` is the peer that has just connected, if any. It is sent a heartbeat before any write,
-    /// so that it learns from which write number on it receives this node's writes.
+    /// `new` is the peer that has just connected, if any. It is sent a heartbeat before any write.
+    /// That tells it how many writes this node made before the connection began.
     pub(super) fn on_links_changed(
         &mut self,
         now: Time,
@@ -66,14 +66,16 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns two hashes that show when the peers need a new heartbeat. The first covers the
-    /// heartbeat fields that peers must acknowledge, and the second this node's member list.
+    /// Returns a hash of the state that this node announces in heartbeats, and a hash of its member
+    /// list. If either changes, the peers need a new heartbeat.
+    ///
+    /// The first hash covers only the fields that peers must acknowledge.
     pub(crate) fn state(&self) -> (u64, u64) {
         (digest(&self.heartbeat()), self.roster.hash)
     }
 
-    /// A hash of the last heartbeat received from `peer`, with which this node acknowledges it. 0
-    /// if none has arrived on the current connection.
+    /// Returns a hash of the state that `peer` announced in its last heartbeat, or 0 if none has
+    /// arrived on this connection. This node sends the hash back as an acknowledgement.
     pub(crate) fn state_of(&self, peer: NodeId) -> u64 {
         self.links.get(peer).map_or(0, |link| link.digest)
     }

@@ -26,10 +26,12 @@ impl BroadcastReplica {
 
     fn check_while_ready(&self) -> Result<(), &'static str> {
         let has_session = self.sync.is_under_way();
-        // While a repair runs, a transfer of keys from a peer (a session) must be under way. The
-        // reverse need not hold: a node that is shutting down ends its repair, but leaves the
-        // transfer open.
+        // A repair works by fetching a peer's keys, so a transfer (`has_session`) must be under
+        // way. The reverse need not hold: a node that is shutting down ends its repair, but leaves
+        // the transfer open.
         require(has_session || self.sync.repair.is_none(), "a running repair has a session")?;
+        // A transfer changes the store, which would spoil the snapshot for comparing keys with the
+        // peers.
         require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
     }
 

@@ -87,19 +87,21 @@ pub struct Heartbeat {
     pub doubt: Option<Doubt>,
 }
 
-/// The data that a receiver needs to compare its copy of the keys with the sender's. The default is
-/// the report of a node that has never seen a write.
+/// The hashes of a node's keys, and its progress in comparing them with the other members'. It is
+/// sent with a heartbeat, so that peers can detect differing copies.
+///
+/// Until a node has seen a write, its report equals `default()`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonReport {
     /// The current hashes of the sender's copy.
     pub hashes: CopyHashes,
     /// Whether the sender has yet to merge a peer's keys, because it may lack some writes.
     pub is_repairing: bool,
-    /// The number of the latest round of comparing the members' keys that the sender has begun or
-    /// heard of.
+    /// The highest round number that the sender knows of. In each round, the members take a
+    /// consistent snapshot of their keys and compare the hashes.
     pub round: u64,
-    /// Whether the sender is still in the comparison round `round`, waiting for some peer to
-    /// announce that it has joined.
+    /// Whether the sender is still completing its snapshot of the keys for `round`. The snapshot is
+    /// complete once each peer has sent a heartbeat with that round number.
     pub is_open: bool,
     /// The sender's result of its last finished round of comparing keys; `None` if it abandoned
     /// that round.
@@ -117,8 +119,8 @@ pub struct CopyHashes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundOutcome {
     pub round: u64,
-    /// The hashes of the node's snapshot for this comparison round. The snapshot has the writes
-    /// that each member made before joining the round, and no later ones.
+    /// The hashes of the node's keys in a consistent snapshot (Chandy-Lamport). Every member's
+    /// snapshot covers the same writes, so the hashes differ only if a write was missed.
     pub hashes: CopyHashes,
     /// The node's Lamport clock when it joined this round of comparing keys.
     pub clock: u64,
@@ -136,8 +138,9 @@ pub struct SyncChunk {
     pub chunk: u64,
     /// The sender's Lamport clock.
     pub clock: u64,
-    /// How far the sender had got in each node's stream of writes, including its own. Writes known
-    /// to be lost count too. Filled only in the first chunk of a transfer.
+    /// For each node, including the sender: how many of its writes the sender had received or
+    /// missed when it built this chunk. The receiver uses this to tell which writes the transfer
+    /// covers. Filled only in the first chunk of a transfer.
     pub heard: BTreeMap<NodeId, Heard>,
     /// The peers that the sender was connected with, other than the receiver. Filled only in the
     /// first chunk of a transfer.
@@ -146,14 +149,15 @@ pub struct SyncChunk {
     pub done: bool,
 }
 
-/// How many of one node's writes another node has received or knows to be lost.
+/// A node's record of the writes from one peer: how many the peer has made, and how many of those
+/// never arrived. The peer numbers its writes, so a skipped number reveals a loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     /// Which run of the writing node the counts refer to. A node numbers its writes from 1 again
     /// after each restart.
     pub incarnation: Incarnation,
-    /// The highest write number that is accounted for: each write up to it has either arrived or is
-    /// lost.
+    /// The sequence number of the writing node's latest known write. Writes are never resent, so
+    /// each one up to this number has either arrived or is lost.
     pub number: u64,
     /// How many of the writer's first `number` writes never arrived.
     pub missed: u64,

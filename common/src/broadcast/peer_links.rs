@@ -21,19 +21,24 @@ pub(super) struct BroadcastPeer {
     pub(super) subscribed_at: Option<u64>,
     /// Whether the peer's last heartbeat had the same hash of the member list as this node.
     pub(super) same_members: bool,
-    /// A hash of the peer and the nodes that it is connected with, from its last heartbeat.
+    /// A hash of a set of nodes: the peer itself, and all that are connected to it. Taken from the
+    /// peer's last heartbeat.
     pub(super) mesh: u64,
     pub(super) disk_full: bool,
-    /// Set if the peer reports that it may lack keys. That happens when a node begins to serve
-    /// clients while a member that may have had the keys is absent.
+    /// Set if the peer reports that it may lack keys.
+    ///
+    /// Suppose the peer restarts while the only member that has the keys is unreachable. It then
+    /// begins to serve clients without them. Nodes that copy its keys inherit this value.
     pub(super) doubt: Option<Doubt>,
-    /// Whether this node has already merged the peer's keys, so that it need not do so again to
-    /// fill possible gaps in its own. Reset when the peer's `doubt` (its flag that it may lack
-    /// keys) changes.
+    /// Whether this node has already fetched the peer's keys to fill possible gaps in its own.
+    ///
+    /// It is reset when the field `doubt` changes, because the peer may then have gained keys that
+    /// it lacked.
     pub(super) is_merged: bool,
-    /// A hash of the last heartbeat received from the peer, with which this node acknowledges it.
+    /// A hash of the peer's last heartbeat. This node sends the hash back as an acknowledgement.
     pub(super) digest: u64,
-    /// The hash of the last heartbeat of this node that the peer has acknowledged.
+    /// The heartbeat hash that the peer last sent back as an acknowledgement. While it differs from
+    /// the hash of this node's current heartbeat, the peer needs another heartbeat.
     pub(super) acknowledged: u64,
     /// Whether the peer's protocol version is new enough to compare hashes of its keys with this
     /// node.
@@ -200,12 +205,11 @@ impl BroadcastPeers {
         Some(heard)
     }
 
-    /// Lowers this node's counts of missed writes after it has merged the keys of another node, the
-    /// donor. A write that the donor had is no longer missing here.
+    /// Updates the count of writes that this node has missed from each peer, after it has merged
+    /// another node's keys. Any write that this donor had is no longer missing.
     ///
     /// `before` has this node's counts when the transfer began, and `theirs` has the donor's.
-    /// `was_cleared` says that this node emptied its store for the transfer. It then adopts the
-    /// donor's counts for peers that are not connected.
+    /// `was_cleared` says that this node emptied its store for the transfer.
     pub(super) fn deduct_supplied_writes(
         &mut self,
         before: &BTreeMap<NodeId, Heard>,
@@ -215,6 +219,8 @@ impl BroadcastPeers {
         for (peer, theirs) in theirs {
             let is_connected = self.links.contains_key(peer);
             let ours = self.heard.entry(*peer).or_insert(*theirs);
+            // No writes arrive directly from a disconnected peer. So adopt the donor's counts for
+            // it if they are newer, or if this node now has only the donor's keys.
             let is_later = (ours.incarnation, ours.number) < (theirs.incarnation, theirs.number)
                 || was_cleared && ours.incarnation == theirs.incarnation;
             if !is_connected && is_later {
@@ -224,9 +230,12 @@ impl BroadcastPeers {
             let Some(before) = before.get(peer) else { continue };
             if [theirs.incarnation, before.incarnation] == [ours.incarnation; 2] {
                 let still_missed = theirs.missed + before.number.saturating_sub(theirs.number);
-                // The transfer can't be assumed to include writes that were missed after it began,
-                // so they still count as missed. The subtraction saturates, because a merge with
-                // another peer may have lowered `ours.missed` meanwhile.
+                // Split this node's missed writes in two. Those missed since the transfer began may
+                // not be in it, so they all still count. Of the earlier ones, at most
+                // `still_missed` remain: the donor lacked those too.
+                //
+                // The subtraction saturates, because a merge with another peer may have lowered
+                // `ours.missed` meanwhile.
                 let missed_since = ours.missed.saturating_sub(before.missed);
                 ours.missed = missed_since + (ours.missed - missed_since).min(still_missed);
             }
@@ -240,7 +249,8 @@ impl BroadcastPeers {
         }
     }
 
-    /// Drops the write counts of peers that are neither connected nor `known`, to limit memory.
+    /// Forgets how many writes were received and missed from peers that are neither connected nor
+    /// `known`. This limits memory.
     pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
         self.heard.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
     }

@@ -22,11 +22,11 @@ use crate::value::Value;
 /// its conditions.
 pub const STEPS_MAX: usize = 512;
 
-/// The higher step limit for a transaction with only plain steps, which return no keys and don't
-/// use `keep_value`. It applies from cluster version 4 on.
+/// The most steps in a transaction whose steps are all plain, from cluster version 4 on. A step is
+/// plain if it returns no keys and doesn't use `keep_value`.
 ///
-/// The work and the result of a plain step are bounded by the size of its own JSON. So it is safe
-/// to exceed [`STEPS_MAX`]. The limit is enough to delete 10,000 keys and put 10,000 others.
+/// Such a step can't cause much work or a long reply unless the step itself is long. So this limit
+/// can be far above [`STEPS_MAX`]. It is enough to delete 10,000 keys and put 10,000 others.
 #[doc(hidden)]
 pub const PLAIN_STEPS_MAX: usize = crate::sizes::TRANSACTION_STEPS_MAX;
 
@@ -109,7 +109,7 @@ pub struct Transacted {
     pub duplicate: bool,
 }
 
-/// The result of a step.
+/// The result of one operation inside a transaction, such as a put or a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum StepDone {

@@ -114,10 +114,12 @@ pub struct OpenInvitation {
 }
 
 impl OpenInvitations {
-    /// Lists the invitations with which a node can still join at `now`. Cluster secrets are stored
-    /// in `all` too, but are not listed. `are_counted` says whether the cluster counts how often
-    /// each invitation was used.
+    /// Lists the invitations with which a node can still join the cluster at `now`.
+    ///
+    /// Set `are_counted` if the cluster counts the uses of its invitations. Without it, each
+    /// `uses_left` is `None`.
     pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
+        // `all` also stores the cluster's secrets, which must not be listed.
         let open =
             all.iter().filter(|entry| !entry.is_secret() && entry.closed(now, None).is_none());
         let row = |entry: &Invitation| OpenInvitation {

@@ -13,11 +13,10 @@ pub const URLS_MAX: usize = 16;
 /// The maximum length of a client URL. It leaves room for a host name of up to 253 bytes.
 pub const URL_BYTES_MAX: usize = 512;
 
-/// The key name that access rules use to control who may set a member's client URLs. Setting them
-/// needs `write` permission on this name.
+/// To set a member's client URLs, a user needs `write` permission on this key name.
 ///
-/// Clients connect to these URLs, so not every writer may set them. With a separate permission, a
-/// gateway can set them without being an administrator.
+/// Clients connect to those URLs, so not every writer may change them. An access rule for this name
+/// lets a gateway publish its URLs without being an administrator.
 pub const URLS_RIGHT: &str = "distdb/client-urls";
 
 request_struct! {

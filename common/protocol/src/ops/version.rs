@@ -105,8 +105,8 @@ impl Request {
     pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
         let request = self.unwrapped();
         let operation = self.operation_feature();
-        // Look only at arguments that need a higher cluster version than the operation does. If
-        // both need the same version, the client's error message should name the operation.
+        // Skip the arguments that need no higher cluster version than the operation itself. Blaming
+        // one of them in an error would mislead: the request would fail without it too.
         let mut newer =
             FEATURES.iter().take_while(|gated| gated.feature.version > operation.version);
         let newest = newer

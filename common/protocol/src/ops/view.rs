@@ -26,9 +26,11 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
-    /// The request's impact apart from the keys that it writes, which `may_cause` adds. Likewise,
-    /// `answer` is the shape of the reply apart from the keys that it returns.
+    /// The request's impact, not counting its writes of keys. Use the method `may_cause` for the
+    /// full impact.
     effect: RequestImpact,
+    /// The kind of reply, not counting the keys that it returns. The method `answer` counts those
+    /// too.
     answer: ReplyShape,
     pub server: RequestAnswerer,
     /// The lease that the request operates on, for example to renew or revoke it. A put's lease is
@@ -57,13 +59,16 @@ pub enum RequestImpact {
     Growth,
 }
 
-/// The largest or slowest kind of answer that a request may get.
+/// The kinds of reply that a request can get, in ascending order.
+///
+/// A larger reply ranks above a smaller one. A reply that may take indefinitely long ranks above
+/// both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplyShape {
     Short,
     /// An answer that may be large, because it contains values or a report.
     Long,
-    /// A page of items.
+    /// A reply with one page of a listing, such as the keys with a prefix.
     List,
     /// An answer that is sent only once an event occurs, such as the grant of a lock. The wait has
     /// no bound.
@@ -220,8 +225,10 @@ impl<'a> View<'a> {
         self.try_each(|access| if predicate(access) { Err(()) } else { Ok(()) }).is_err()
     }
 
-    /// Returns whether the request may have at least the impact `effect`, in the order `None` <
-    /// `Change` < `Growth`. Storing a key counts as `Growth`, and removing a key as `Change`.
+    /// Returns whether the request's impact can be `effect` or greater, where `None` < `Change` <
+    /// `Growth`.
+    ///
+    /// Storing a key counts as `Growth`, and removing a key as `Change`.
     #[inline]
     pub fn may_cause(&self, effect: RequestImpact) -> bool {
         let of = |access: KeyAccess<'_>| match access.action {
@@ -232,9 +239,8 @@ impl<'a> View<'a> {
         self.effect >= effect || self.any(|access| of(access) >= effect)
     }
 
-    /// Returns the largest or slowest kind of answer that the request may get. A request that
-    /// returns one key gets at least `ReplyShape::Long`. One that returns a prefix or a range gets
-    /// at least `ReplyShape::List`.
+    /// Returns the kind of reply to expect for the request: short, long, a list, and so on. If
+    /// several kinds apply, it returns the one that `ReplyShape` declares last.
     #[inline]
     pub fn answer(&self) -> ReplyShape {
         let mut answer = self.answer;

@@ -21,9 +21,11 @@ use crate::sizes::{self, CONTENTS_BYTES_MAX};
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// The replication modes for which the watch starts by sending every existing key as a put
-    /// event. These are the modes of the watched keys that keep no history of changes. For each
-    /// mode, all of these initial lines but the last have `more` set.
+    /// The replication modes whose existing keys the watch sends first, as put events. A watch does
+    /// this for each mode that it covers and that keeps no history.
+    ///
+    /// One mode's keys may take several `WatchLine::Events` messages. All but the last have `more`
+    /// set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
     /// The replication mode that this watch's revisions belong to; `None` means raft mode. Outside
@@ -55,9 +57,10 @@ pub enum WatchLine {
         /// that line arrives, the client must resume at this revision, not after it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         more: bool,
-        /// Set if the changed keys are in a replication mode that keeps no history; names that
-        /// mode. A watch can't be resumed from such a revision. A client that reads too slowly gets
-        /// only the newest value of each key, with several keys in one line.
+        /// The replication mode of the changed keys, given only if that mode keeps no history.
+        ///
+        /// Without history, the client can't resume the watch from `revision`. And if it reads too
+        /// slowly, it gets only each key's newest value, with several keys in one line.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         mode: Option<Mode>,
     },
@@ -108,8 +111,8 @@ struct SharedWatchEvents {
 struct EncodedWatchEvents {
     json: Vec<u8>,
     attachments: Vec<Bytes>,
-    /// How many bytes longer `json` would be if it contained the long values that are in
-    /// `attachments`.
+    /// The bytes that were saved in `json` by moving long values out to `attachments`. Add this to
+    /// the length of `json` to get the length of the events as plain JSON.
     saved_bytes: usize,
 }
 
@@ -233,7 +236,8 @@ impl FromIterator<RangeEvent> for Events {
     }
 }
 
-/// Collects the events for one watch line, up to the size limit of a line.
+/// Collects watch events for one message to a client, until the message reaches its size limit. The
+/// protocol sends each message as one line of JSON.
 #[derive(Debug, Default)]
 pub struct Piece {
     list: Vec<WatchEvent>,
@@ -253,8 +257,10 @@ impl Piece {
         self.push_with(event, None)
     }
 
-    /// Adds an event to the watch line that is being built, with the key metadata that
-    /// `watch_range` reports. Pass `metas` for all events of a line, or for none.
+    /// Adds an event to the message that is being built. Returns the event if the message is full.
+    ///
+    /// `metas` is the key's metadata after and before the change. Pass it for all events of a
+    /// message, or for none.
     #[doc(hidden)]
     pub fn push_with(
         &mut self,
@@ -279,7 +285,7 @@ impl Piece {
         Ok(())
     }
 
-    /// Returns whether no watch events have been collected.
+    /// Returns true until an event is pushed, and again after `take`.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

@@ -23,7 +23,7 @@ pub struct KeyAccess<'a> {
     pub is_numeric: bool,
     /// The scan request, with its filters and sort order, if the keys are accessed by a scan.
     pub scan: Option<&'a Scan>,
-    /// The lease that the keys are attached to by this access.
+    /// For a put: the lease to attach the key to, if any.
     pub lease: Option<LeaseId>,
     /// For a write: the new value, if the request contains it.
     pub value: Option<&'a Value>,
@@ -41,7 +41,7 @@ pub enum Keys<'a> {
     Span(&'a Span),
 }
 
-/// What an access does to its keys.
+/// What a request, or one part of a transaction, does with the keys that it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Read,
@@ -95,8 +95,8 @@ impl<'a> KeyAccess<'a> {
         Self { expected, is_numeric, ..Self::new(Action::Compare, keys) }
     }
 
-    /// Returns the access of a transaction's step, or `None` for a nested transaction, whose own
-    /// steps are visited separately.
+    /// Describes which keys one step of a transaction touches, and how. Returns `None` if the step
+    /// is a nested transaction; the caller visits the steps inside it separately.
     pub(super) fn of_step(step: &'a Step) -> Option<Self> {
         Some(match step {
             Step::Put(put) => {
