@@ -58,9 +58,10 @@ use crate::peers::{
 };
 use crate::process::{SystemdNotifier, watchdog};
 
-/// One iteration of the event loop takes at most this many further client inputs after its first
-/// input, and as many peer inputs. A large batch shares the cost of one disk write, but makes its
-/// first clients wait longer.
+/// The most client inputs that one iteration of the event loop adds to the input that woke it. The
+/// same limit applies separately to peer inputs.
+///
+/// A large batch shares the cost of one disk write, but makes its first clients wait longer.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
 /// One iteration of the event loop stops taking inputs once their total size exceeds this limit.
@@ -82,7 +83,8 @@ const YIELDS_MAX: u32 = 3;
 /// connection may get a message of the maximum size.
 const CATCH_UP_CONNECTIONS_MAX: usize = 4;
 
-/// The state of the event loop: the core, and its connections to the disk, clients and peers.
+/// The state of the event loop: the node's state machine (`node`), and its connections to the disk,
+/// clients and peers.
 pub(crate) struct Driver {
     pub(crate) node: Node,
     pub(crate) storage: Storage<BackgroundWriteDisk>,
@@ -91,15 +93,16 @@ pub(crate) struct Driver {
     /// When the disk was last checked and found full; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
-    /// Set when a peer reports that this node was removed from the cluster, and the cause may be
-    /// `distdbd recover` on another node. The warning at exit then says how to undo a recovery.
+    /// Whether this node may have been dropped from the cluster by `distdbd recover`, which makes
+    /// one surviving node the only member. Set when a peer reports this node's removal without
+    /// ruling that out. The warning at exit then explains how to undo a recovery.
     pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,
     pub(crate) written: mpsc::Receiver<SnapshotWriteResult>,
     /// Computations that are too long for the event loop. Each runs on a blocking thread.
     pub(crate) jobs: JoinSet<()>,
-    /// The instant that is time zero for the core.
+    /// The instant from which all `Time` values that are passed to `node` are measured.
     pub(crate) origin: Instant,
     pub(crate) clients: ConnectedClients,
     /// An empty vector that each iteration of the event loop reuses for its answers to clients.
@@ -114,8 +117,10 @@ pub(crate) struct Driver {
     /// that was last sent the changes that it had missed.
     pub(crate) fed: u64,
     /// Whether the event loop must yield before its next iteration, so that other tasks can read
-    /// their sockets. Set in two cases: an iteration has hit its time or size limit, or it has
-    /// handled a request that counts against its user's allowance of work per iteration.
+    /// their sockets.
+    ///
+    /// Set when an iteration has hit its time or size limit. Also set after a request from a user
+    /// whose work per iteration is limited, whose connections may be waiting to submit more.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,

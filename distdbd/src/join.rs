@@ -69,11 +69,11 @@ pub(super) struct WireJoinRequest {
 struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
-    /// If the join is accepted: some other members of the cluster, in case the accepting member
-    /// fails before it has sent the full member list.
+    /// Some other members of the cluster, listed if the join is accepted. The new node needs them
+    /// if the accepting member fails before it has sent the full member list.
     ///
-    /// The new node needs their keys to trust them. It can't rely on their proofs for the join
-    /// token, because a removed member can still compute such a proof.
+    /// The list tells the new node which public keys to trust. It can't just trust any node that
+    /// proves knowledge of the join token, because a removed member can do that too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
@@ -132,9 +132,9 @@ async fn take_reachable(
     }
     let stream = address::race(all.clone()).await?;
     let reached = stream.peer_addr()?;
-    // Put all addresses except `reached` back into `untried`. But if a wildcard such as 0.0.0.0 has
-    // answered, `reached` matches no entry, so the wildcard would be put back and tried for ever.
-    // In that case, put none back.
+    // Put the other addresses back into `untried`, but only if `reached` is in the list at all. It
+    // is not if a wildcard such as 0.0.0.0 has answered. The wildcard would then never be removed,
+    // and be tried for ever.
     untried.extend(all.iter().filter(|address| **address != reached && all.contains(&reached)));
     let is_itself = TlsChannel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
     if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }

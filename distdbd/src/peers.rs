@@ -101,18 +101,22 @@ pub(crate) enum PeerInput {
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster. The driver sends its decision through `answer`.
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
-    /// A member has answered this node's join request. If it accepted, there is one `Welcome` for
-    /// each member named in the answer. They come as one input, so that they are saved together.
+    /// A member's answer to this node's join request.
+    ///
+    /// An acceptance names several members, but a `Reception::Welcome` introduces only one. So it
+    /// is split into one `Welcome` per member. They come as one input, so that they are saved
+    /// together.
     Receptions(Vec<Reception>),
-    /// A request from the task that finds or creates the cluster of a node with `--secret-file`.
-    /// For example, it asks the node to create a cluster, or to propose its secret to the cluster.
+    /// An instruction from the discovery task, which finds or creates a cluster when the node
+    /// starts with `--secret-file`. For example: create a new cluster now, or propose the file's
+    /// content as the cluster's shared secret.
     Forming(Step),
     /// The member that was dialled at `address` says that this node was removed.
     Removed { address: String, may_be_recovery: bool },
     /// A member requests this node's data for a bug report or for `top`.
     Inspected(Purpose, oneshot::Sender<Report>),
-    /// Another member asks what this node knows about the cluster, for `explain` or `distdbd
-    /// recover`.
+    /// Another member asks what this node knows about the cluster, to serve `distdbctl explain` or
+    /// `distdbd recover`. The event loop sends its report through the channel.
     Queried(oneshot::Sender<Report>),
     /// The survey of the other members for an `explain` request has ended.
     Surveyed(Box<SurveyedExplainRequest>),
@@ -224,8 +228,8 @@ impl PeerLinkMemberView {
 }
 
 impl PeerLinkClusterView {
-    /// Builds the copy of `node`'s state that connections to peers need, for a node that is not
-    /// connected to any peer yet.
+    /// Copies from `node` what the tasks that dial and accept peers need to know. Use this only
+    /// before the node has any peer connections.
     pub(crate) fn of(node: &Node, key: &NodeTlsIdentity) -> Self {
         Self::with_links(node, key, &BTreeMap::new())
     }

@@ -51,11 +51,12 @@ fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// Sleeps, and then returns the Unix time in microseconds. A restore or a recovery derives its new
-/// revision from that time, so a longer sleep gives a higher revision.
+/// Sleeps, and then returns the Unix time in microseconds, from which a restore or a recovery
+/// derives its new revision.
 ///
-/// The sleep lasts [`RESTORE_PAUSE`]. It is extended if a short extra wait is enough to put the new
-/// revision well above `reached`, the highest revision so far.
+/// That revision must be far above all earlier ones, which may have been derived from the clock
+/// just before. Sleeping for [`RESTORE_PAUSE`] creates the gap. The sleep is a little longer if
+/// that is enough to get well above `reached`, the highest revision so far.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {

@@ -37,8 +37,11 @@ pub(crate) struct BackgroundWriteDisk {
     /// The next WAL segment file, while a background thread preallocates it by writing zeros.
     /// `None` if no preallocation is running.
     filling: Option<SegmentPreallocation>,
-    /// The next WAL segment file, once its disk space is allocated or assumed to be. The first
-    /// write to that file resets this to `None`.
+    /// The next WAL segment file, ready for use. The first write to that file resets this to
+    /// `None`.
+    ///
+    /// Its disk space may still be being allocated: if that is slow, `reserve` stops waiting and
+    /// assumes success.
     spare: Option<PreallocatedSegment>,
     /// Whether an fsync is already queued that makes the current size of the preallocated WAL
     /// segment (`spare`) durable. This avoids queueing a second one.
@@ -204,9 +207,12 @@ impl BackgroundWriteDisk {
         length: usize,
         bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) {
-        // On the first write to the preallocated segment, close the file handle in `spare`. Left
-        // open, it would keep the disk space in use after the segment is deleted. If the file still
-        // has to grow, queue that ahead of the write.
+        // If this is the first write to the preallocated segment (`spare`), take it out of `self`.
+        // That closes its file handle, which would otherwise keep the disk space in use after the
+        // segment is deleted.
+        //
+        // The segment may still be shorter than the log has requested. Then queue its extension
+        // ahead of the write.
         let spare = self.spare.take_if(|spare| spare.name == file);
         self.changes.extend(spare.and_then(PreallocatedSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
@@ -234,9 +240,9 @@ impl BackgroundWriteDisk {
             self.add_spare(filling.take(timeout)?);
             return Ok(());
         };
-        // If growing the file fails, tell the log writer thread the file's length again. The file
-        // was longer for a moment during the attempt. If the thread saw that length, it would take
-        // the file for truncated.
+        // A failed `grow` may lengthen the file for a moment, and then cuts it back. If the log
+        // writer thread saw the greater length, it would later report the file as truncated. So on
+        // failure, reset the length that the thread expects.
         match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
             SegmentGrowOutcome::Unchanged => return Ok(()),
             SegmentGrowOutcome::Done => {}

@@ -31,8 +31,9 @@ const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// lease renewals wait in the same queue.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
-/// A write to be forwarded to the leader counts as large if it takes more memory than this. Large
-/// writes have the lower backpressure limit [`QUEUED_LONG_BYTES_MAX`].
+/// The size in memory that separates small writes from large ones, among those forwarded to the
+/// leader. A large write is delayed as soon as [`QUEUED_LONG_BYTES_MAX`] are queued for the leader,
+/// a small one only at `QUEUED_BYTES_MAX`.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
 /// How long backpressure may delay a request that has no timeout of its own. The core applies the
@@ -43,7 +44,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// broadcast-mode writes, or that of writes forwarded to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackpressureGate {
-    /// No peer's send queue delays this client input. It only waits for earlier inputs from the
+    /// Backpressure does not apply to this client input. It waits only for earlier inputs from the
     /// same client connection.
     Open,
     Broadcast,
@@ -225,9 +226,9 @@ impl Driver {
             BackpressureGate::Broadcast => {
                 self.peers.most_bytes_in(MessageLane::Broadcast) <= QUEUED_BYTES_MAX
             }
-            // While a large write waits to be forwarded, small writes get the same low queue limit
-            // as large ones. With their usual high limit, they could keep the queue full enough to
-            // starve the large write.
+            // Small writes may normally fill the leader's queue up to `QUEUED_BYTES_MAX`. A large
+            // write needs a much shorter queue, so they could starve it. While a large write waits,
+            // they therefore get its limit too.
             BackpressureGate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
             BackpressureGate::Forward | BackpressureGate::ForwardLong => {
                 forwarded() <= QUEUED_LONG_BYTES_MAX

@@ -61,9 +61,10 @@ impl Driver {
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.housekeeping.on_work(Instant::now());
         }
-        // If there are new log records, start writing them now, so that the write overlaps with
-        // answering clients. Exception: if `outbox` has tasks, write only after starting those,
-        // because they may add file operations to the same write.
+        // If there are new records for the write-ahead log (`group`), start writing them now, so
+        // that the disk works while clients are answered. But if background tasks are to be
+        // started, do that first. They may queue file operations, which should go to the disk in
+        // the same batch.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
         if begins_early {
             self.begin_writing(group);
@@ -150,9 +151,9 @@ impl Driver {
         // effect of an event that the trace lacks.
         let has_changed =
             watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
-        // While a client's request for a join token is pending, always publish the node's state.
-        // The token may be used at once, so by then the task that accepts peers must know its
-        // invitation.
+        // `secrets` is non-empty while a client is waiting for a join token. Publish the node's
+        // state in that case too, because it contains the token's invitation. The client may use
+        // the token at once, and the task that accepts peers must then recognize it.
         let has_changed = has_changed || !self.secrets.is_empty();
         self.peers.send(&self.node, self.now(), messages);
         for peer in outbox.disconnects.drain(..) {

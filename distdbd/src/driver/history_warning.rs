@@ -35,8 +35,8 @@ impl Driver {
     }
 }
 
-/// The largest history that a leader with these limits keeps: its history size, or its quota if
-/// lower.
+/// Returns the most bytes of history that a leader with `limits` keeps. The storage quota caps the
+/// history too, even if `--history-size` is larger.
 fn history_bytes_max(limits: StorageLimits) -> u64 {
     limits.history_bytes.min(limits.quota_bytes.unwrap_or(u64::MAX))
 }

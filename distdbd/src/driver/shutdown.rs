@@ -44,13 +44,14 @@ const SYNCED_BY: Duration = Duration::from_millis(4_000);
 /// remaining answers.
 const ENDED_BY: Duration = Duration::from_millis(4_300);
 
-/// How long a stopping leader keeps running after it has handed over its leadership. Followers may
-/// still forward writes to it, and it sends those back. The time exceeds a round trip between
-/// continents.
+/// How long a stopping leader keeps running after it has handed over its leadership.
+///
+/// Followers may still forward writes to it. It answers them with `NotLeader`, so that they can
+/// retry with the new leader. The time exceeds a round trip between continents.
 const PASS_BACK_TIME: Duration = Duration::from_millis(300);
 
-/// At the end of the shutdown, the node refuses the requests that clients have already sent. This
-/// is how long it waits for the next one to arrive.
+/// Just before it exits, the node reads the requests that are left in its clients' sockets, and
+/// refuses each. It stops once no further request has turned up for this long.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The state of a shutdown in progress.
@@ -72,8 +73,9 @@ enum ShutdownPhase {
     Draining(BTreeSet<u64>),
     /// This node was the leader, and waits until another node has taken over the leadership.
     HandingOver,
-    /// The node has handed over its leadership. Until the given time, it sends back any writes that
-    /// followers still forward to it.
+    /// The node has handed over its leadership, and keeps running until the given time. If a
+    /// follower still forwards a write, the node answers `NotLeader`, so that the follower can
+    /// retry with the new leader.
     PassingBack(Instant),
     Retiring,
 }
@@ -169,8 +171,9 @@ impl Driver {
 
     /// Handles the news, from the member at `address`, that this node was removed from the cluster.
     ///
-    /// The removal is not saved to disk. The cause may be that the operator ran `distdbd recover`
-    /// on that member, and this node may hold newer data than the recovered cluster.
+    /// The removal is not saved to disk, so that it can be undone. Suppose that the operator ran
+    /// `distdbd recover` on that member, although this node has newer data. This node must then
+    /// still be able to restart as a member of the old cluster.
     pub(super) fn on_refused_as_removed(
         &mut self,
         address: &str,

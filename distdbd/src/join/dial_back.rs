@@ -131,8 +131,9 @@ pub(crate) async fn answer(
         return Ok(());
     }
     if let Err(error) = check(&request, &channel, shared) {
-        // Refuse, but return `Ok` so that nothing is logged. The requester also tries to connect as
-        // a member or to join, and that refusal is already logged.
+        // Refuse, but return `Ok` so that nothing is logged. Such a requester also tries to join or
+        // to connect as a member, on a separate connection. The refusal is logged there, and once
+        // is enough.
         return channel.refuse(error).await.or(Ok(()));
     }
     let Ok(_permit) = shared.probes.try_acquire() else { return Ok(()) };
@@ -160,8 +161,9 @@ fn check(
         return Err(HelloError::Stranger);
     }
     let Some((id, theirs)) = secret else {
-        // The request has no proof of the secret, so its sender must be a member. Check that here:
-        // `ours.check` alone would also accept any unknown node that asks to join.
+        // Without a proof of the cluster secret, allow only members. Test for membership
+        // explicitly, because the general handshake check, `ours.check`, also accepts unknown nodes
+        // that ask to join.
         let is_member = ours.knows(hello.hello.node, channel.peer);
         let is_allowed = is_member && hello.hello.purpose == Purpose::Report;
         return if is_allowed { ours.check(hello) } else { Err(HelloError::Stranger) };

@@ -109,9 +109,9 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // If a stopped node's data was found next to the data directory, look again. That data
-            // may be this node's own, under a former host name. But it may also belong to another
-            // node, which has started since.
+            // Data of a stopped node next to the data directory keeps this node from creating a
+            // cluster. It may be this node's own, under a former host name. Look again in each
+            // round: if another node has started with that data since, it is no obstacle any more.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;
@@ -294,9 +294,12 @@ async fn answer_queued_requests(
     }
 }
 
-/// Proposes the secret in this node's `--secret-file` as the cluster's secret. Stops once the
-/// cluster has any secret, or has withdrawn this one. It must retry, because a proposal has no
-/// effect without a leader, or below cluster version 3.
+/// Proposes the secret from this node's `--secret-file` as the cluster's secret, and retries until
+/// that is settled. It is settled once the cluster has any secret. A secret that the cluster has
+/// withdrawn earlier is not retried either.
+///
+/// Retries are needed because a proposal is ignored while there is no leader, or until the cluster
+/// is upgraded to version 3.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());

@@ -90,9 +90,10 @@ fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Opt
     if let Some(found) = kept.or_else(|| sources().find(is_shared).map(prefer_stable)) {
         return Some(host_of(&found.to_string()));
     }
-    // If a target has this machine's host name, advertise that name: the other machines can resolve
-    // it. The search above can miss this case, because Debian resolves a machine's own name to the
-    // loopback address 127.0.1.1.
+    // `targets` are the known addresses of the cluster, such as those in `--join`. If one has this
+    // machine's host name, advertise that name: the other machines can resolve it. Looking for a
+    // route to that name may find only loopback, because Debian resolves a machine's own name to
+    // 127.0.1.1.
     let name = defaults::host_name();
     let is_named = |target: &&&String| host_of(target).split('.').next() == name.split('.').next();
     if let Some(seed) = targets.iter().filter(|target| !is_loopback(target)).find(is_named) {
@@ -119,9 +120,10 @@ pub(crate) fn is_own(address: &SocketAddr) -> bool {
         socket.connect(bound).map(|()| bound)
     });
     match routed {
-        // For IPv4, a successful `connect` proves that the address is local. For IPv6 it proves
-        // nothing, so also check the route to the address: for a local address, the kernel picks
-        // that same address as the source (RFC 6724 §5, rule 1).
+        // The socket was bound to the address, and has connected to itself. For IPv4, the kernel
+        // allows that only with a local address. For IPv6 it proves nothing, so also ask which
+        // source address the kernel would use to reach it. For a local address, that is the address
+        // itself (RFC 6724 §5, rule 1).
         Ok(bound) if bound.ip().to_canonical().is_ipv4() => true,
         Ok(bound) => source_for(bound).is_none_or(|source| source.ip() == bound.ip()),
         // Other errors, such as a lack of descriptors, say nothing about the address.

@@ -33,8 +33,10 @@ pub(crate) fn of_member(
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
-/// Computes the proof with which a member authenticates itself to a joining node. Unlike
-/// [`of_member`], this takes the secret itself instead of its hash.
+/// Computes a member's proof that it knows `secret`. A joining node or an agent checks this proof
+/// to authenticate the member.
+///
+/// [`of_member`] returns the same proof, but needs only the secret's hash.
 pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }

@@ -46,12 +46,12 @@ pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared:
     }
 }
 
-/// Records a warning that the node at `address`, from `--join`, claims to belong to another
-/// cluster. The warning expires after `kept_for`.
+/// Warns that the node at `address`, from `--join`, claims to belong to another cluster. The
+/// warning expires after `kept_for`.
 ///
-/// Anybody can make that claim, so it does not make `health` fail. A second warning, which does, is
-/// recorded if that node also proves that it knows this node's cluster secret. A withdrawn secret
-/// does not count.
+/// Anybody can make that claim, so the warning alone does not make `health` fail. `health` fails
+/// only if that node also proves that it knows this node's cluster secret. That test is skipped if
+/// the cluster has withdrawn the secret, and so no longer accepts it.
 async fn record_foreign_seed(
     address: &str,
     secret: ClusterSecret,

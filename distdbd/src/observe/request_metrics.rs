@@ -30,8 +30,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) reads: Histogram,
     pub(crate) writes: Histogram,
     pub(crate) syncs: Histogram,
-    /// The durations of the last two fsyncs. Their sum estimates how long a slow request has waited
-    /// for the disk.
+    /// The durations of the last two fsyncs. A write may have to wait for the fsync in progress,
+    /// and then for its own. So the sum estimates how long a slow request has waited for the disk.
     last_syncs: [Duration; 2],
     /// Whether an fsync has ended in the current iteration of the event loop. If so, a slow request
     /// that is answered now is logged as having waited for the disk.

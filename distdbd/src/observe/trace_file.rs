@@ -30,7 +30,8 @@ pub(crate) struct TraceFile {
     pub(crate) clock: u64,
 }
 
-/// The fields of the last line that a restart needs: the format version and the Lamport clock.
+/// The last line of an existing trace file, which a restarting node reads to continue the trace.
+/// `v` is the format version, and `lc` the Lamport clock.
 #[derive(Deserialize)]
 struct LastTraceLine {
     v: u32,

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 /// packets.
 const REPORTED_FAILURES: u32 = 2;
 
-/// How long a failure to reach a member's advertised address is remembered. If no further failure
-/// is recorded in that time, the member has probably just stopped.
+/// How long a failure to reach a member's advertised address is remembered.
+///
+/// A running member with a bad address causes new failures, which renew the record. If none comes
+/// in this time, the member has probably just stopped, so its address is no longer reported.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -33,9 +35,9 @@ struct Findings {
 /// members have been able to reach it there for some time.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
-    /// Alternative addresses to list in join tokens. The first is this node's preferred address,
-    /// which it can't advertise yet. The rest are its seeds, which are probably in the same
-    /// network.
+    /// Alternative addresses to list in join tokens. The first is the address that this node wants
+    /// to switch to, once all members have reached it there. The rest are its `--join` addresses,
+    /// which are probably in the same network.
     pub(crate) addresses: Vec<String>,
     /// Why the node does not advertise its preferred address, as a sentence for the operator.
     pub(crate) obstacle: String,

@@ -33,7 +33,8 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 /// again within this time, which renews the warning.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// The warnings about second clusters for `explain`, each with the time at which it expires.
+/// Warnings that a node of a different cluster was found where one of this cluster was expected.
+/// `distdbctl explain` shows them. Maps each warning's text to the time at which it expires.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ForeignClusterWarnings(Arc<Mutex<BTreeMap<String, Instant>>>);
 
@@ -60,15 +61,17 @@ impl ForeignClusterWarnings {
     }
 }
 
-/// The address and key of a `--join` node that is in this cluster, but whose key this node does not
-/// know. It suggests that the cluster still runs, with members that were all replaced while this
-/// node was offline. Running `distdbd recover` here would then create a second cluster.
+/// A node at a `--join` address that belongs to this cluster, but is unknown to this node. Holds
+/// its address and public key.
+///
+/// Probably all members were replaced while this node was offline, and the cluster still runs. The
+/// operator must then not run `distdbd recover` here, because that would create a second cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
 impl UnrecognizedSeedMember {
-    /// The address of a seed that belongs to this cluster, but whose key this node does not know.
-    /// `None` if no such seed was found, or its key has become known.
+    /// Returns the `--join` address at which an unknown member of this cluster was found. `None` if
+    /// there is none, or if this node has since learned that member's public key.
     pub(crate) fn address(&self, ours: &PeerLinkClusterView) -> Option<String> {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
@@ -87,8 +90,9 @@ pub(crate) fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SameClusterQuery {
     cluster_hash: Vec<u8>,
-    /// The hash of the name of the member that the sender expects at this address, if it expects
-    /// one. A receiver with another name always answers `false` ("not a different cluster").
+    /// The hash of a member's name. If set, it narrows the query to: "Are you in a different
+    /// cluster, and do you have this name?" The sender sets it when it expects that member at this
+    /// address.
     name_hash: Option<Vec<u8>>,
 }
 
@@ -128,8 +132,11 @@ pub(crate) async fn answer(
     channel.say(Kind::Decision, &own.cluster.map(|_| is_foreign)).await
 }
 
-/// Records that a member of another cluster has dialled this node, and has proved that it has the
-/// cluster secret. That member keeps dialling while this node is one of its seeds.
+/// Warns that a member of another cluster has dialled this node, and has proved that it knows the
+/// cluster secret.
+///
+/// The warning expires after `CALLER_KEPT_FOR`. But each new call renews it, and that member keeps
+/// calling while its `--join` lists this node.
 pub(crate) fn note_caller(from: IpAddr, shared: &SharedPeerState) {
     shared.formation.proven_foreign.note(proven_finding(from), CALLER_KEPT_FOR);
 }

@@ -93,8 +93,9 @@ struct HandshakeRefusal {
     /// the address of that other process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
-    /// True if the refused node was removed by an ordinary membership change. False leaves open
-    /// whether `distdbd recover` has dropped it, since versions before 0.7.0 never set this field.
+    /// True if the refused node was certainly removed in the ordinary way, and not dropped by
+    /// `distdbd recover`. False means that the cause is unknown. Versions before 0.7.0 never set
+    /// this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rules_out_recovery: bool,
 }
@@ -204,7 +205,8 @@ impl TlsChannel {
         frame::encode_json(kind, what, &mut bytes);
         let sealed = self.tls.seal(&bytes);
         // Write the frame in chunks, each with its own timeout, so that a slow link fails only if
-        // it stalls. Large frames get a longer timeout per chunk. They are sent only to members.
+        // it stalls. Large frames get a longer timeout per chunk. Strangers can't exploit that,
+        // because only members are sent large frames.
         let time_max =
             if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
         for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {
@@ -213,7 +215,8 @@ impl TlsChannel {
         Ok(())
     }
 
-    /// Sends `error` to the other side as the reason for its refusal, and returns it as the error.
+    /// Refuses the peer's handshake, and sends it `error` as the reason. Always returns `Err`: with
+    /// `error`, unless sending fails.
     pub(crate) async fn refuse(mut self, error: HelloError) -> Result<(), HandshakeError> {
         let is_removed = error == HelloError::Removed;
         self.say(Kind::Refused, &Refused { reason: error.to_string(), is_removed }).await?;

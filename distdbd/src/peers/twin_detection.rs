@@ -57,10 +57,11 @@ pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
 /// identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DuplicateNodeVerdict {
-    /// No other process is connected with the identity of the dialling process.
+    /// The dialling process is no duplicate: no other process is connected as the member that it
+    /// claims to be.
     Alone,
-    /// Undecided: another process is connected with the same identity, but has not yet shown that
-    /// it is still running.
+    /// It is not known yet whether the dialling process is a duplicate. Another process is
+    /// connected as the same member, but may have died: it has not answered a probe yet.
     Open,
     /// Two processes run with the same identity. The proof: the connected process still answered
     /// after the other one had dialled. The string is the connected process's address.
@@ -77,9 +78,12 @@ const CALLERS_MAX: usize = 16;
 pub(super) struct DuplicateNodeDetector {
     linked: Option<DaemonIncarnationId>,
     address: String,
-    /// The other processes that have dialled with this peer's identity, each with the time of its
-    /// first call. That time is kept across calls: on a slow link, a process may dial several times
-    /// before the connected one has answered a probe.
+    /// The suspected duplicates of this peer: other processes that have dialled with its identity.
+    /// Each is listed with the time at which it first dialled.
+    ///
+    /// A duplicate is proven when the connected process answers a probe that was sent after that
+    /// time. On a slow link, the suspect may redial several times before the answer arrives, so
+    /// redialling does not reset the time.
     callers: VecDeque<(DaemonIncarnationId, Instant)>,
 }
 
@@ -116,14 +120,15 @@ impl DuplicateNodeDetector {
     }
 }
 
-/// When a process dials as a member that is already connected, its handshake waits at most this
-/// long to learn whether both processes are running. That allows for two probes of the existing
-/// link, and is well within the dialling side's timeout.
+/// Suppose a process dials as a member that is already connected. Either the member has restarted,
+/// or two processes run with its identity. The handshake waits at most this long to find out which.
+///
+/// That allows for two probes of the existing link, and is well within the dialling side's timeout.
 const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 
-/// How often a waiting handshake asks the driver whether the dialling process duplicates a
-/// connected member. Each query makes the driver probe the existing link, which may otherwise be
-/// idle.
+/// The polling interval of a handshake that waits to learn whether its caller duplicates a
+/// connected member. Each poll makes the event loop probe that member's link, which may otherwise
+/// be idle.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks whether two processes run as the same member: `caller`, which has just dialled, and one
@@ -190,13 +195,16 @@ async fn mark(directory: Arc<Path>) {
     }
 }
 
-/// How often a process that was excluded as a duplicate of a member tells the cluster that it still
-/// runs. Disconnected members are dialled at the same interval.
+/// How often this process reports to the members that it still runs, after it was excluded as a
+/// duplicate of a member. Their `health` checks then alert the operator. The value matches the
+/// interval for redialling a disconnected member.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Called when this process was excluded from the cluster for duplicating a member's identity.
-/// Starts tasks that keep telling the members and seeds that it still runs, so that their `health`
-/// checks report it.
+/// Starts tasks that keep reporting this process to all members and to the `--join` addresses
+/// (`seeds`).
+///
+/// Call this after the cluster has excluded this process as a duplicate of a member. The members'
+/// `health` checks then warn the operator that the duplicate is still running.
 pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());
@@ -212,8 +220,9 @@ pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
 }
 
 async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), HandshakeError> {
-    // Announce the purpose `Report`. Older versions, which don't know the flag `is_excluded`, then
-    // treat this as a harmless request for a status report.
+    // The announcement is a handshake message with the flag `is_excluded`, which is set below.
+    // Older versions ignore that flag. Give the purpose `Report`, so that they see only a harmless
+    // request for a status report.
     let ours = shared.view().with_purpose(Purpose::Report);
     let mut channel = TlsChannel::connect(address, &ours).await?;
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {

@@ -10,7 +10,10 @@ use common::cluster::members::Member;
 use tokio::time::Instant;
 
 /// The most unknown nodes that this node remembers after they have dialled it. `explain` lists
-/// them. One is enough for the operator to reconnect this node, with `--join ID.KEY@HOST:PORT`.
+/// them.
+///
+/// They may be members that joined while this node was offline. The operator needs only one of them
+/// to reconnect this node, with `--join ID.KEY@HOST:PORT`.
 const STRANGERS_MAX: usize = 16;
 
 /// An unknown node is no longer listed once it has not dialled for this long. A running node dials

@@ -22,9 +22,9 @@ const SCRAPES_MAX: u64 = 8;
 /// files, listeners and metrics scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The file descriptors that the node reserves for itself if the process's limit is high. In
-/// addition to [`RESERVED`], this covers the connections that `explain` and `top` open to each
-/// member.
+/// The most file descriptors that the node reserves for its own use. Beyond [`RESERVED`], this
+/// covers the connections that `explain` and `top` open to each member. With a low `ulimit -n`, the
+/// node reserves fewer.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// The lowest descriptor limit at which the daemon starts. Below it, connections from clients or
@@ -64,9 +64,11 @@ impl DescriptorLimits {
         Ok(Self::of(limit))
     }
 
-    /// Divides `limit` file descriptors among the kinds of connections. Clients get at least a
-    /// quarter. With a very low limit, that leaves the node fewer than [`RESERVED`] for itself;
-    /// such a system is assumed to have few members.
+    /// Divides `limit` file descriptors among the kinds of connections.
+    ///
+    /// Clients always get at least a quarter, even if the node then keeps fewer than [`RESERVED`]
+    /// for itself. That happens only with a very low limit, where the cluster is assumed to be
+    /// small.
     fn of(limit: u64) -> Self {
         let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX + AGENT_HANDSHAKES_MAX);
         let spare = reserved.saturating_sub(RESERVED_MAX);

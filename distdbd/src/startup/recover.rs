@@ -104,8 +104,9 @@ impl RecoverArgs {
         let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
         let (snapshot, is_by_clock) = self.survivor_snapshot(node, &survey);
-        // Take the state of causal mode from the new snapshot, not from the node. The snapshot
-        // reflects the whole log, whereas the node may not have applied its last entries.
+        // Check whether any prefix is in causal mode, using the snapshot that the recovery will
+        // write. Replication modes are set by Raft log entries. The snapshot reflects the whole
+        // log, whereas the node may not have applied its last entries.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         if let Some(objection @ Objection::Unresponsive(_)) = plan.objection()
@@ -199,14 +200,15 @@ impl RecoverArgs {
         Ok(own)
     }
 
-    /// Whether `objection`, a reason not to recover from this node, makes `distdbd recover` fail.
-    /// That depends on the step of the recovery:
+    /// Whether `distdbd recover` must fail because of `objection`, a reason not to recover from
+    /// this node. The operator runs the command in three steps:
     ///
-    /// - First `--plan`, without the other survivors' log summaries: fails only on objections that
-    ///   later steps can't resolve, such as a majority that is still there.
-    /// - Second `--plan`, with their log summaries: may run on any node. It tolerates some
-    ///   objections, such as an unresponsive member, to show what `--force` would do.
-    /// - `--apply`: fails on every objection, unless `--force` is given.
+    /// 1. `--plan` alone, on each remaining node. This fails only on objections that later steps
+    ///    can't resolve, such as a majority that is still there.
+    /// 2. `--plan` with the log summaries from step 1, on any node. To show what `--force` would
+    ///    do, this tolerates three objections: another node should be recovered instead, a member
+    ///    does not respond, or this node can't listen on its port.
+    /// 3. `--apply`. This fails on every objection, unless `--force` is given.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
@@ -269,9 +271,9 @@ impl RecoverArgs {
         let began = Instant::now();
         match peers::address::bind(address).await {
             Ok(listener) => {
-                // Listen longer by the time that resolving this node's host name took. Members
-                // resolve that name before each attempt to connect, so a slow name server makes
-                // them dial less often.
+                // Members resolve this node's host name before each attempt to connect, so a slow
+                // name server makes them dial less often. `bind` has just resolved the same name.
+                // Add the time that it took to the listening time.
                 let step_timeout = surveyor.step_timeout + began.elapsed();
                 Ok(MemberSurveyor { step_timeout, ..surveyor.clone() }.listen(listener).await)
             }

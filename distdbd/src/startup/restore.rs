@@ -90,9 +90,10 @@ pub(crate) fn open(
 
 /// Opens a data directory without restoring a backup.
 ///
-/// Special case: `--restore-only` has filled the directory earlier, and the node has never run. Its
-/// revision is then derived anew from the wall clock, because another restore may have used higher
-/// revisions in the meantime.
+/// If `--restore-only` has filled the directory and the node has never run, this also raises the
+/// revision. A restore derives its revision from the wall clock, so that it exceeds all earlier
+/// ones. But another restore may have run since, so the revision is derived again from the current
+/// time.
 fn open_existing(
     args: &DaemonArgs,
     path: &Path,
@@ -106,8 +107,9 @@ fn open_existing(
     if !start.storage.is_log_empty().map_err(|error| disk::failure(path, &args.node, error))? {
         return Ok(start);
     }
-    // Pass 0 as the highest revision so far, which skips the extra sleep for getting well above it.
-    // `--restore-only` has already raised the revision well above the backup's.
+    // The argument is a revision that the new one must exceed by far, which may take a longer
+    // sleep. Pass 0, because `--restore-only` has already raised the revision far above the
+    // backup's.
     let unix_us = startup::unix_us_after_pause(0);
     let revision = snapshot.state.revision;
     snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);

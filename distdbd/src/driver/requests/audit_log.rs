@@ -89,9 +89,8 @@ fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
         return None;
     }
-    // If the request names an etcd user, skip that user's permissions in deciding whether to log it
-    // as allowed. This node's copy of them may be stale: it may not have applied the Raft entry
-    // that grants them yet.
+    // For a request on behalf of an etcd user, assume that this user is authorized. This node's
+    // copy of the permissions may be stale, so checking it could log a permitted request as denied.
     let is_named = call.request.etcd_user().is_some_and(|user| !user.name.is_empty());
     let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let (uid, user, node) = call.user.as_ref()?.actor.parts()?;

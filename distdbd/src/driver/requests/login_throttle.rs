@@ -10,11 +10,11 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// The number of failed etcd logins that are allowed in a burst. After that, only one attempt per
-/// [`INTERVAL`] is checked.
+/// How many wrong etcd passwords a caller may try in a burst. After that, the caller gets one
+/// attempt per [`INTERVAL`].
 ///
-/// The etcd gateway has its own limit per client address. That limit is half of this one, so that
-/// one address can't lock out the others.
+/// The etcd gateway allows each client address half this burst and half this rate, so that one
+/// address can't lock out the others.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -54,9 +54,11 @@ impl LoginThrottle {
     }
 }
 
-/// Whether the caller is the etcd gateway of this member, which relays the logins of many clients.
-/// It is exempt from throttling, because it throttles each client address itself. With one limit
-/// for all of them, one client could lock out the rest.
+/// Whether the caller is this member's etcd gateway. It is recognized by its permission to announce
+/// the member's client URLs.
+///
+/// The gateway is exempt from throttling, because it throttles each client address itself. If its
+/// clients shared one limit, one client could lock out the rest.
 fn is_gateway(node: &Node, call: &Call) -> bool {
     let announcement = Call::new(Request::MemberUrls(MemberUrls::new(Vec::new())));
     node.permit(&mut Call { user: call.user.clone(), ..announcement }).is_ok()

@@ -13,9 +13,11 @@ use tokio::time::Instant;
 /// well within any useful election timeout.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The assumed size of the network's queues, which a resent packet must pass. A peer that pauses in
-/// the middle of a frame counts as alive for as long as its link needs to transfer this many bytes:
-/// 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
+/// The assumed size of the packet queues along a link. It decides how long a peer may pause in the
+/// middle of a frame and still count as alive.
+///
+/// A lost packet causes such a pause, because the resent copy must wait behind the queued data. So
+/// the allowed pause is the time to transfer this many bytes: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
 const QUEUE_BYTES: u32 = 512 * 1024;
 
 /// A link's speed is estimated as bytes received divided by time waited. If fewer bytes than this
@@ -47,9 +49,9 @@ struct IncompleteFrame {
 impl FrameReceiveProgress {
     /// Records that the reader is about to wait for more bytes from the socket.
     ///
-    /// - `is_incomplete`: part of a frame has arrived.
-    /// - `has_delivered`: messages were just passed to the event loop, and no fragmented message is
-    ///   pending. This counts as notifying the event loop that the peer is alive.
+    /// - `is_incomplete`: the bytes read so far end in the middle of a message.
+    /// - `has_delivered`: the event loop has just received messages, and so knows that the peer is
+    ///   alive. Pass false while a large message is still arriving in fragments.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
         let notified_at =
             self.awaited.filter(|_| !has_delivered).map_or(now, |frame| frame.notified_at);
@@ -67,8 +69,10 @@ impl FrameReceiveProgress {
         }
     }
 
-    /// While a frame has partly arrived, returns when to next tell the driver that the peer is
-    /// alive. `None` between frames, or if the peer has sent nothing for too long.
+    /// Returns when to next tell the event loop that the peer is alive. A large frame may take long
+    /// to arrive, and the peer would seem silent meanwhile.
+    ///
+    /// `None` between frames, or if the peer has sent nothing for too long.
     pub(super) fn due(&self) -> Option<Instant> {
         let IncompleteFrame { since, notified_at } = self.awaited?;
         let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);

@@ -21,15 +21,17 @@ pub(crate) struct PeerLinkTimings {
     /// How long the peer's current or recent fsync has taken, as the peer reports it; see
     /// [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
-    /// How long the peer's current fsync has been running. An fsync counts as still running if the
-    /// duration that the peer reports has grown since its previous report; otherwise this is
-    /// `None`.
+    /// How long the peer's current fsync has been running; `None` if none seems to be running.
+    ///
+    /// The peer reports only a duration. If that has grown since its previous report, the fsync is
+    /// assumed to be still running.
     pub(crate) running_sync: Option<Duration>,
     /// For how long the queue of messages to the peer has not drained.
     pub(crate) sending: Duration,
-    /// For how long the peer has been sending without a break: every read from the socket has ended
-    /// in the middle of a message. A long time suggests that messages for this node are piling up
-    /// at the peer.
+    /// For how long data from the peer has been arriving without a break. A long time suggests that
+    /// the link is saturated, and that messages are piling up at the peer.
+    ///
+    /// A read from the socket that ends exactly at the end of a message counts as a break.
     pub(crate) receiving: Duration,
 }
 
@@ -89,8 +91,10 @@ impl RoundTripMeter {
         self.echoed = self.echoed.max(Some(echoed));
         self.unanswered.take_if(|sent| *sent <= echoed);
         // The round trip is the time since this node sent `echoed`, minus the time `held` that the
-        // peer waited before echoing it. If a later timestamp has been waiting even longer for its
-        // echo, use that wait instead.
+        // peer waited before echoing it.
+        //
+        // But a later timestamp may still be `unanswered`. Its round trip will take at least as
+        // long as it has waited so far, so report that time if it is longer.
         let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
         let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
         self.round_trips = [self.round_trips[1], Some(took)];

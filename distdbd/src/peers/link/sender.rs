@@ -22,9 +22,11 @@ use crate::peers::link::backlog::{LinkBacklog, MessageLane, QueuedFrame};
 use crate::peers::link::busy_time::LinkBusyTime;
 use crate::tls::TlsSession;
 
-/// The connection to a peer is closed if its send queue exceeds this many bytes. Flow control
-/// normally keeps the queue far smaller. Only the deletion of a whole key prefix in broadcast mode
-/// can queue this much.
+/// The connection to a peer is closed if its send queue exceeds this many bytes.
+///
+/// Backpressure normally keeps the queue far smaller, by delaying new client requests. But one
+/// request can queue this much by itself: deleting a prefix in broadcast mode sends a deletion for
+/// every key.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// When fault injection limits the bandwidth, a timer paces the writes. If the timer fires late by
@@ -63,7 +65,8 @@ struct LinkSenderState {
 /// What the link's writer task waits for next.
 enum LinkWriterWaitReason {
     Socket,
-    /// The task waits until a message is queued, but at most until the given time, if any.
+    /// The link's writer task sleeps until a new message is queued. With `Some(time)`, it also
+    /// wakes at that time.
     Work(Option<Instant>),
     End,
 }
@@ -92,7 +95,6 @@ impl LinkSender {
         self.state.lock().expect("no holder panics")
     }
 
-    /// Whether the link has nothing left to send.
     pub(super) fn is_idle(&self) -> bool {
         let state = self.lock();
         state.sealed.is_empty() && state.backlog.bytes() == 0
