@@ -145,7 +145,8 @@ impl Client {
         Ok(Observer::new(self.link(), LeaderPoller::new(request, current, self.policy)))
     }
 
-    /// Creates a link with its own connection, which tries the client's current node first.
+    /// Creates a dedicated connection for a long-running activity, such as a watch. It tries the
+    /// client's current node first.
     #[doc(hidden)]
     pub fn link(&self) -> Link {
         self.pool.link()

@@ -120,8 +120,9 @@ impl Txn {
 /// decide whether it is sent as a `txn`, `transact` or `transact_fenced` request.
 #[derive(Debug, Clone, Default)]
 struct TxnRequirements {
-    /// Whether any operation in the transaction gives a key range by its start and end. If so, the
-    /// transaction is never sent as `txn`, the most limited of the protocol's transaction requests.
+    /// Whether any operation gives a key range by its start and end. The protocol's simple `txn`
+    /// request has only keys and prefixes. So a `transact` request is used instead, even if the
+    /// range happens to equal a prefix.
     has_bounds: bool,
     fences: Vec<u64>,
 }
@@ -322,8 +323,8 @@ pub enum OpResult {
     Put(Written),
     /// The entry that [`Op::get`] has read, or `None` if the key does not exist.
     Get(Option<Entry>),
-    /// The entries that a list has read. `more` is true if the range has more keys than a
-    /// transaction returns.
+    /// The entries that a list operation has read. `more` is true if the result was cut short, and
+    /// the range has further keys.
     List { entries: Vec<Entry>, more: bool },
     /// The number of keys that were removed.
     Delete(u64),

@@ -123,10 +123,11 @@ impl Event {
 pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
-    /// A pending read that finds out why the node is at an older revision than this watch has
-    /// already seen. The client must send it before the watch continues. If the node is just
-    /// lagging, the watch waits. If the cluster was restored from an older backup, the read gets
-    /// `BadRequest`, and the watch fails.
+    /// A read request that must be sent before the watch continues. It is set when the watch finds
+    /// its node behind a revision that it has already seen.
+    ///
+    /// The reply tells whether the node is merely lagging, or the cluster was restored from an
+    /// older backup.
     pub(crate) check: Option<Request>,
     pub(crate) is_current: bool,
     pub(crate) has_failed: bool,
@@ -154,10 +155,11 @@ impl WatchSubscription {
         None
     }
 
-    /// Handles the reply to `self.check`, a read that is sent when the node is at an older revision
-    /// than the watch has seen. `BadRequest` fails the watch: the cluster doesn't have that
-    /// revision, as after a restore from an older backup. Other errors are ignored, because the
-    /// node may just be lagging or cut off.
+    /// Decides whether a watch can continue on a node that lacks a revision which the watch has
+    /// seen. `outcome` is the reply to `self.check`, a read that demands this revision.
+    ///
+    /// `BadRequest` ends the watch: the cluster doesn't have the revision, as after a restore from
+    /// an older backup. Other errors are ignored, because the node may just be lagging or cut off.
     pub(crate) fn on_checked<T>(&mut self, outcome: Result<T, Error>) -> Result<(), Error> {
         self.check = None;
         outcome

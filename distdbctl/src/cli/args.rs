@@ -294,9 +294,8 @@ fn narrowed_definition(words: &[OsString]) -> clap::Command {
     root.subcommands(named)
 }
 
-/// Returns clap's definition of the command `word` if it is `put` or `get`. Scripts run these two
-/// in loops, so they skip building the list of all commands, which costs dozens of page faults at
-/// startup.
+/// A fast path for `put` and `get`, which scripts run in loops: returns clap's definition of just
+/// that command. Building the definitions of all commands costs dozens of page faults at startup.
 fn frequent_command(word: &OsString) -> Option<clap::Command> {
     match word.to_str()? {
         "put" => Some(PutArgs::augment_args(clap::Command::new("put"))),

@@ -60,8 +60,9 @@ pub(crate) fn batch(
         }
         Ok(())
     });
-    // `ended` is an error if the batch was aborted. Its `applied` status covers only the requests
-    // that got no answer. Change it to "unknown" if any answered request had an unknown outcome.
+    // If the batch was aborted, its error tells the user whether writes may have been applied. So
+    // far it considers only the unanswered requests. But an earlier reply may also have left a
+    // write's outcome unknown, so include that.
     ended.map_err(
         |error| if has_unknown_outcome { error.applied(Applied::Unknown) } else { error },
     )?;

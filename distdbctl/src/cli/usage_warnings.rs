@@ -79,8 +79,9 @@ impl<'a> UsageWarnings<'a> {
     pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
         let globals = args.globals.clone();
         let is_interactive = output.is_terminal() && !output.is_json();
-        // Some warnings need an extra request to the node, for example to see whether a key exists.
-        // With `--host`, that costs another ssh login, so fewer warnings are checked.
+        // Before it warns of a likely mistake, distdbctl may query the node, for example to see
+        // whether a key exists. With `--host`, that costs another ssh login, so it looks for fewer
+        // mistakes.
         let setting =
             rules::UsageWarningContext { is_interactive, is_local: globals.host.is_none() };
         let mut all = Vec::new();
@@ -140,8 +141,10 @@ impl UsageWarning {
     }
 }
 
-/// Queries the node to find out whether a usage warning applies, for example whether any key has a
-/// given prefix. It never retries, and leaves the user's `--session` file unchanged.
+/// Queries the node to confirm that an argument is a mistake, before the user is warned. For
+/// example, `list 'app*'` deserves a warning only if no key really begins with `app*`.
+///
+/// It never retries, and leaves the user's `--session` file unchanged.
 struct UsageWarningProbe<'a> {
     globals: &'a GlobalFlags,
     client: Option<CliNodeClient>,

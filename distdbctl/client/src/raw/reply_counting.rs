@@ -11,8 +11,8 @@ use serde::de::IgnoredAny;
 
 use crate::raw::connection::{ReceiveError, write_ready, zero_if_retryable};
 
-/// The most bytes that are buffered of a reply that arrives in several reads. They are enough to
-/// tell success from failure, and to read the error code.
+/// If a reply arrives in several socket reads, only this many of its first bytes are kept. That is
+/// enough to tell success from failure, and to read the error code.
 const HEAD_BYTES_MAX: usize = 4 * 1024;
 
 /// How a successful reply begins, if its request had no id or the id 0. A reply that begins like
@@ -37,7 +37,7 @@ pub struct ReplyCountingConnection {
     head: Vec<u8>,
 }
 
-/// The replies that one read has completed.
+/// The replies whose last bytes arrived in one read from the socket.
 #[derive(Debug, Default)]
 pub struct CountedReplies {
     pub successes: u64,

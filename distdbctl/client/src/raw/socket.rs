@@ -138,8 +138,8 @@ fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == geteuid().as_raw()
 }
 
-/// Whether a daemon that runs as `uid` can be trusted because root (or our own user) must have made
-/// `uid` the owner of the socket's directory.
+/// Whether root or our own user has given the socket's directory to the user `uid`. If so, a daemon
+/// that runs as `uid` can be trusted.
 ///
 /// Take the topmost directory in the socket's path that belongs to neither root nor us. All of this
 /// must hold:

@@ -10,7 +10,7 @@ use crate::formats::excerpt::excerpt;
 /// is more likely a passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;
 
-/// A usage error cuts an argument that may be a secret to this many characters, plus any leading
+/// How many characters of a possible secret are shown in a usage error, not counting leading
 /// dashes. With five, a PEM key is still recognizable by its `-----BEGIN`.
 const SHOWN_CHARS: usize = 5;
 

@@ -121,7 +121,8 @@ fn one_operand(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.operands.len() == 1 { Ok(()) } else { Err(CliTranslationError::Unknown) }
 }
 
-/// Whether `word` is the first word of a command that can be translated.
+/// Whether `word` begins a command, such as one of etcdctl or Consul, that has a rule for
+/// translating it into a distdbctl command.
 pub(crate) fn is_known(word: &str) -> bool {
     RULES.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
 }
@@ -173,9 +174,10 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     }
 }
 
-/// Refuses to run a translated command such as `put KEY --debug`, and only suggests it to the user.
-/// Translation drops etcdctl's `--debug`, but the user may have meant that word as the value. The
-/// remaining `put KEY` would read its value from stdin instead.
+/// Stops a command such as `put KEY --debug` from running, and shows the user a suggestion instead.
+///
+/// `--debug` is an etcdctl flag, which distdbctl would drop. But the user may have meant it as the
+/// value. The remaining `put KEY` would then wrongly read a value from stdin.
 fn suggest_if_value_lost(line: &mut RewritableCommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
@@ -199,7 +201,8 @@ fn check(line: &RewritableCommandLine) -> Result<(), CliError> {
     parse(&whole).map(drop).map_err(|error| usage_error(&error))
 }
 
-/// The error for another tool's command whose operands fit neither that tool nor distdbctl.
+/// The error for an etcdctl or Consul command with invalid operands. It points the user to the help
+/// of the matching distdbctl command.
 fn wrong_arguments_error(line: &RewritableCommandLine) -> CliError {
     CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
         .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))

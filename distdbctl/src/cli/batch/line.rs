@@ -144,7 +144,8 @@ struct RejectedBatchLine {
     error: CliError,
 }
 
-/// Prints the result of a line that was not sent, or failed.
+/// Prints `error` as the result of one input line of a batch. The line was either rejected before
+/// it was sent, or its request failed.
 pub(super) fn print_refusal(
     error: CliError,
     is_json: bool,

@@ -15,9 +15,11 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 const CHECKED_DELETES_MAX: usize = 16;
 const CHECKED_RULES_MAX: usize = 16;
 
-/// Warns about likely mistakes in batch lines that only a query to the node can detect, such as a
-/// wrong prefix. The queries use a separate connection, opened on first use, so they may not see
-/// the effects of earlier lines that are still in flight.
+/// Warns about likely mistakes in a batch, such as a wrong prefix. It detects them by querying the
+/// node.
+///
+/// The queries use a separate connection, opened on first use. So they may not see the effects of
+/// earlier lines that are still in flight.
 pub(super) struct BatchPrefixChecker {
     client: CliNodeClient,
     style: StderrMessageStyle,

@@ -119,10 +119,12 @@ impl BatchScript {
         let is_json = matches!(open.form, BatchCommandSyntax::Request(..));
         let (parsed, is_end_ambiguous) = match open.form {
             BatchCommandSyntax::Request(json, nesting) => {
-                // Detect a JSON request that seems cut off in its `"value"`: its brackets are still
-                // open, perhaps because an unescaped quote ended the string early. The following
-                // lines could be the rest of that value. So if the request fails to parse, the
-                // batch stops instead of running them as commands.
+                // Check whether this JSON request broke off inside its `"value"`. Suppose a
+                // multi-line value contains an unescaped quote. The string then seems to end early,
+                // and the line ends before the closing brace. The next lines are the rest of the
+                // value, and must not run as commands.
+                //
+                // If the line ends with a quote, the value is taken to be complete.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)

@@ -19,9 +19,8 @@ pub(super) struct ShellWords {
     /// Whether the quote character that opened the current quoted text was probably meant as
     /// punctuation, like the apostrophe in `it's`.
     is_punctuation: bool,
-    /// Whether the parser has just passed the closing quote of a value, as in `put KEY 'VALUE'`.
-    /// Unquoted text after that, other than a flag, suggests that a quote inside the value was not
-    /// escaped. Any word from the third on counts as a value.
+    /// Whether the parser has just passed the closing quote of a value. It helps to detect an
+    /// unescaped quote: in `put KEY 'it's here'`, plain text follows the supposed end of the value.
     is_after_value: bool,
 }
 
@@ -155,6 +154,8 @@ impl ShellWords {
                 return Ok(rest);
             }
             _ => {
+                // After a quoted value, only a flag is expected. Other text suggests an unescaped
+                // quote.
                 let is_flag = byte == b'-' && !self.is_in_word;
                 self.has_odd_quote |= std::mem::take(&mut self.is_after_value) && !is_flag;
                 self.word().push(byte);
@@ -174,6 +175,7 @@ impl ShellWords {
         match (quote, byte, tail) {
             (QuoteState::Single | QuoteState::Dollar, b'\'', _) | (QuoteState::Double, b'"', _) => {
                 self.quote = None;
+                // Any word after the command and the key counts as a value.
                 self.is_after_value = self.words.len() > 2;
                 self.has_odd_quote |= tail.first().is_some_and(u8::is_ascii_alphanumeric);
                 tail
@@ -202,9 +204,8 @@ impl ShellWords {
 /// Whether `quote`, between the texts `before` and `after`, is probably punctuation, as in `it's`,
 /// `users'`, `O'Brien`, `l'eau` or `5"`.
 ///
-/// If such a quote is still open at the end of its line, the batch fails instead of reading on.
-/// Reading on would swap quoted and unquoted text, so the lines of a later multi-line value would
-/// run as commands.
+/// If such a quote is not closed on its line, `distdbctl batch` stops. Otherwise the opening quote
+/// of a later multi-line value would close it, and that value's lines would run as commands.
 fn is_punctuation(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);

@@ -25,7 +25,8 @@ use crate::formats::excerpt::excerpt;
 use crate::support::flags::ValueSourceArgs;
 use crate::term::quoting::quoted;
 
-/// The extensions of files whose contents are more likely to be meant as a value than their names.
+/// The extensions of text and configuration files. A user who types `put KEY app.json` probably
+/// wants to store the file's contents, not its name.
 const TEXT_FILE_EXTENSIONS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env properties \
     xml txt csv tsv pem crt hcl";
 
@@ -57,11 +58,11 @@ impl UsageWarningContext {
             {
                 vec![revision_zero()]
             }
-            // No warnings with `--binary`: the read that confirms a warning would not decode the
-            // key's escapes, and so would look up the wrong key.
+            // With `--binary`, don't look for mistyped keys. That check looks the key up on the
+            // node without decoding its escapes, so it would look up the wrong key.
             _ if command.is_binary() => Vec::new(),
-            // No warnings with `--rev` or `--at`: the read that confirms a warning would see the
-            // current keys, not the past ones.
+            // With `--rev` or `--at`, don't look for mistyped keys. That check looks at the node's
+            // current keys, but the command reads past ones.
             Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev.is_some() || when.at.is_some() =>
             {
@@ -129,9 +130,9 @@ impl UsageWarningContext {
         warnings
     }
 
-    /// Whether to query the node for possible mistakes even if the argument doesn't look
-    /// suspicious. That extra request is sent only for a person at a terminal, and only to a local
-    /// node.
+    /// Whether to check even a normal-looking key or prefix for mistakes, such as a missing leading
+    /// slash. That costs an extra request, so it is done only for a person at a terminal with a
+    /// local node.
     fn checks_ordinary_arguments(self) -> bool {
         self.is_interactive && self.is_local
     }
@@ -147,7 +148,8 @@ impl UsageWarningContext {
         warnings
     }
 
-    /// Returns the possible warnings about an argument that the command treats as one key.
+    /// Returns the warnings to show if the key `word` turns out not to exist. The user may have
+    /// meant a prefix or a pattern, or got the leading slash wrong.
     fn key(
         self,
         word: &OsStr,
@@ -208,9 +210,9 @@ impl UsageWarningContext {
             let prefix = prefix.to_owned();
             let warning = no_key_begins(&prefix, timing, "")
                 .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
-            // Suggest the prefix with its leading slash added or removed. Exception: never suggest
-            // an empty prefix for `delete`, which would delete every key. Here, the timing `Miss`
-            // means that the command is `delete`.
+            // Suggest the prefix with its leading slash added or removed. But `delete --prefix /`
+            // would then get an empty prefix, which matches every key. So skip that case. `delete`
+            // is recognized by its `timing`: no other command passes `Miss` to this function.
             if !other.is_empty() || timing != UsageWarningTiming::Miss {
                 warnings.push(warning.suggesting(move |line| line.replacing(&prefix, &other)));
             }

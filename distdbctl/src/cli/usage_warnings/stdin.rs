@@ -27,9 +27,11 @@ pub(super) fn warning(command: &Command) -> Option<UsageWarning> {
     }
 }
 
-/// The warning that the value read from stdin was empty. Typically the command that should produce
-/// the value has failed, as in `CMD | distdbctl put KEY`. Under cron, `distdbctl put KEY $(CMD)`
-/// has the same effect: with no VALUE left, it reads the empty stdin.
+/// The warning that a value is empty because stdin had no data. Typically `CMD` has failed in
+/// `CMD | distdbctl put KEY`.
+///
+/// It also happens with `distdbctl put KEY $(CMD)` if `CMD` prints nothing. Without a VALUE
+/// argument, `put` reads stdin, which is empty under cron.
 fn empty_value(subject: &str) -> UsageWarning {
     let message = format!(
         "warning: {subject} is empty, because stdin had no data; check the command that \

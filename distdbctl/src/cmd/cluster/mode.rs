@@ -38,7 +38,7 @@ pub(crate) enum ModeCommand {
 }
 
 words! {
-    /// The values of the MODE argument.
+    /// The replication modes that `mode set` accepts.
     ModeName: modes::Mode {
         /// Sent to all connected peers: the fastest mode, but writes may be lost
         Broadcast,

@@ -297,8 +297,9 @@ pub(crate) fn members() -> PreparedRequest {
         const WITH_URLS: &[&str] =
             &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
         const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
-        // The columns `zone`, `client_urls` and `link` appear only if the cluster has zones,
-        // gateways or one-way links. For other clusters, the output stays as in earlier releases.
+        // Optional columns appear only if needed, so that the output for other clusters stays
+        // compatible. `client_urls` needs a gateway, and `link` a one-way link. `zone` needs zones;
+        // it is the last column, and brings the other two with it.
         let has_zones = members.iter().any(|listed| listed.zone.is_some());
         let has_urls = has_zones || members.iter().any(|listed| !listed.client_urls.is_empty());
         let has_one_way = has_zones || members.iter().any(|listed| listed.one_way);

@@ -22,22 +22,26 @@ pub(crate) enum UpgradeCommand {
 /// The first cluster version that keeps history for 30 days by default, instead of one hour.
 const LONG_HISTORY_VERSION: u32 = 3;
 
-/// Runs `upgrade finalize`. It first reads the cluster version, so that it warns about the longer
-/// history retention only if this upgrade introduces it.
+/// Runs `upgrade finalize`.
+///
+/// From cluster version 3 on, history is kept for 30 days instead of one hour, including deleted
+/// secrets. This warns about that, but only if the cluster was below version 3 before.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let status: Status = client.call(&Request::Status)?;
-    // A cluster in broadcast mode has no history.
+    // `status.raft` is `None` for a cluster in broadcast mode. It keeps no history, so it needs no
+    // warning.
     let has_short_history =
         status.raft.is_some_and(|raft| raft.cluster_version < LONG_HISTORY_VERSION);
     request(has_short_history).run(client, output)
 }
 
-/// Prepares `upgrade finalize` for `distdbctl batch`, which can't first read the old cluster
-/// version. So the warning that history is now kept longer may also be printed for a cluster that
-/// already kept it that long.
+/// Prepares `upgrade finalize` for `distdbctl batch`.
+///
+/// An upgrade from below cluster version 3 prints a warning that history is now kept longer. A
+/// batch can't look up the old version first, so it assumes that the warning applies.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

@@ -41,9 +41,11 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Compact(keep), to_output))
 }
 
-/// Runs the `compact` command, which deletes old history. It then warns about each configuration
-/// rollout whose last working configuration was deleted with it. A `compact` line in
-/// `distdbctl batch` gives no such warning.
+/// Runs the `compact` command, which deletes old history.
+///
+/// A configuration rollout needs history to fall back to its last working configuration. So this
+/// warns about each rollout that has just lost that fallback. A `compact` line in `distdbctl batch`
+/// gives no such warning.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &CompactArgs,

@@ -79,8 +79,10 @@ pub(crate) fn edit(
     output.answer(&items::written(written))
 }
 
-/// Writes `value` to a temporary file for the editor. Its private folder also hides the editor's
-/// own copies. The file is named after the key, so that the editor can detect the syntax.
+/// Writes `value` to a temporary file for the editor.
+///
+/// The file is in a private folder, so that other users can't read the editor's swap and backup
+/// files either. It is named after the key, so that the editor can detect the syntax.
 fn write_temporary_file(key: &Key, value: &[u8]) -> io::Result<(TempDir, PathBuf)> {
     let folder = tempfile::Builder::new()
         .prefix("distdb-edit-")

@@ -207,9 +207,11 @@ fn revert_key(
     output.answer(&items::written(written).with_warning(warning))
 }
 
-/// Reads `key` as of the revision or time `at`, for `revert`. A compacted revision normally fails.
-/// The exception is the revision that wrote the key's oldest remaining value: `history` still lists
-/// it, so `revert` must accept it.
+/// Reads `key` as of the revision or time `at`, for `revert`.
+///
+/// Suppose a key was last written at revision 5, and history is compacted up to 100. `history`
+/// still shows that value with revision 5, so `revert` must accept 5. Any other compacted revision
+/// fails.
 fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
@@ -220,11 +222,14 @@ fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<
     }
 }
 
-/// Returns what `revert` writes for a key: the old value from `then`, and a lease. The key gets a
-/// lease only if it had one in `then`. That is its current lease if it has one, or else the old
-/// lease if it is still usable.
+/// Returns the value and the lease that `revert` writes for a key. The value is the old one, from
+/// `then`. The lease is:
 ///
-/// `usable` caches that check per lease, because each check fetches all keys of the lease.
+/// - none, if the old value had no lease;
+/// - otherwise the key's current lease, if there is one;
+/// - otherwise the old lease, if it is still usable.
+///
+/// `usable` caches which old leases are usable, because each lookup fetches all keys of the lease.
 fn restored(
     client: &mut CliNodeClient,
     then: &ValueWithLease,

@@ -27,9 +27,8 @@ pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
             "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
         );
     }
-    // If there is a reason not to run the translated `txn` command, an error message will print it
-    // as a suggestion. So if the transaction's text may contain a secret, replace it with a
-    // placeholder.
+    // This command line will be printed as a suggestion if there is a `reason` not to run it. Keep
+    // secrets in the transaction's text out of that message.
     if line.reason().is_some()
         && let [text] = line.operands.as_mut_slice()
         && looks_secret(text)
@@ -225,9 +224,9 @@ pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // Unless there is exactly one operand, use the placeholder `FILE` in the advice instead of
-    // failing. The generic "wrong arguments" error would point the user to `distdbctl backup`,
-    // which overwrites the very file that they want to restore.
+    // Don't fail if the file operand is missing or ambiguous; write `FILE` in the hint below.
+    // `snapshot restore` is registered as a form of `backup`, so the generic error would suggest
+    // `distdbctl backup`. That command overwrites the very file that the user wants to restore.
     let file = if let [file] = line.operands.as_slice() { file.clone() } else { "FILE".into() };
     let node =
         line.take_value(&["--name", "--node"]).map_or("NAME".to_owned(), |name| quoted(&name));

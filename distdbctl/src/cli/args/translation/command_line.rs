@@ -45,7 +45,8 @@ pub(crate) struct RewritableCommandLine {
     /// Whether the user wrote operands after `--`. If so, and one starts with a dash, the rewritten
     /// command line gets a `--` too.
     is_literal: bool,
-    /// Whether the typed command has a different name in distdbctl.
+    /// Whether the user typed another tool's name for the command, such as etcdctl's
+    /// `snapshot save` for `backup`.
     is_renamed: bool,
     is_changed: bool,
     /// The reasons to show this command line to the user as a suggestion, instead of running it.
@@ -272,7 +273,8 @@ const VALUE_COMMANDS: [&str; 7] =
 
 const VALUE_FLAGS: [&str; 2] = ["--if-value", "--value"];
 
-/// Formats the line for a message, quoted for a shell and with its secrets hidden.
+/// Formats the command line so that it can be shown to the user: quoted for a shell, and with
+/// secrets hidden.
 impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;

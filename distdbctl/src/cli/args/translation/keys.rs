@@ -268,7 +268,8 @@ pub(super) fn make_directory(line: &mut RewritableCommandLine) -> CliTranslation
     )
 }
 
-/// The most keys for which one `delete` each is suggested: nobody would read a longer suggestion.
+/// For `delete A B`, distdbctl suggests `delete A; delete B`. It does so only up to this many keys,
+/// because nobody would read a longer suggestion.
 const KEYS_MAX: usize = 8;
 
 pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
@@ -286,8 +287,8 @@ pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let is_open = line.take_switch(&["--from-key"]);
     let value = line.take_value(&["--with-value"]);
     // Check that distdbctl's `delete` accepts the remaining flags, by parsing a copy of the command
-    // with a dummy key. This can't wait: `delete A B` becomes the suggestion `delete A; delete B`,
-    // and the later check parses only the first of those commands.
+    // with a dummy key. Do it before the rewriting below, which may turn `delete A B` into
+    // `delete A; delete B`. Of such a suggestion, only the first command is ever parsed.
     let mut one = line.clone();
     one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {

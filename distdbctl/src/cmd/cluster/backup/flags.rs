@@ -33,8 +33,8 @@ pub(crate) struct BackupArgs {
     pub(crate) freshness: FreshnessFlags,
 }
 
-/// Words that users may type as if they were subcommands, as in `backup list`. `backup` takes such
-/// a word as the name of the file to write.
+/// Words that look like subcommands of `backup`, but are not. For example, `backup list` writes a
+/// backup to the file `list`. distdbctl warns if the file has one of these names.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
 /// Whether `file` is a word such as `list` or `status`, which suggests that the user wanted

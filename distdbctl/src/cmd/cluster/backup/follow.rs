@@ -128,9 +128,9 @@ impl FollowedNode {
         let timeout = client.timeout().saturating_mul(*timeout_factor);
         let grace = if client.policy().has_others { client.timeout() } else { GRACE };
         let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
-        // The error `Behind` says that the node hasn't reached the backup's latest revision. After
-        // a linearizable read, that proves that the cluster's data is older than the backup.
-        // Otherwise, the read may just have timed out.
+        // The error `Behind` has two meanings. If the node completed a linearizable read, it was up
+        // to date, so the cluster's data really is older than the backup. If it did not, the node
+        // may just have failed to catch up in time.
         let is_certain = header.served == Some(Served::Linearizable);
         match outcome {
             Err(failure) if failure.code == ErrorCode::Compacted => Ok(Answer::Compacted),

@@ -74,9 +74,11 @@ const ATTEMPTS_MAX: usize = 8;
 /// The pause before an aborted backup is attempted again: about half the time of a leader election.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The backup of a version 0.1 daemon records the lease id only for this many of each key's latest
-/// versions. Each id costs an extra read, which is slow for an old version: the daemon walks back
-/// through all newer ones.
+/// When a daemon of release 0.1 is backed up, lease ids are fetched only for this many of each
+/// key's latest values.
+///
+/// Each id costs an extra read. Reading far back in a key's history is slow, because the daemon
+/// walks through all newer values.
 const VERSIONS_READ_MAX: usize = 500;
 
 /// The most keys that are named in one of the backup's warnings. The rest are only counted.
@@ -441,12 +443,11 @@ impl LegacyBackupAttempt {
         self.note_keys("kept without their leases, so they never expire:", &leased);
     }
 
-    /// Warns that the backup lacks the fencing tokens of released locks, if any lock may have been
-    /// released.
+    /// Warns that the backup lacks the fencing tokens of released locks, if there may be any.
     ///
-    /// The daemon doesn't report released locks, so they are inferred. Taking or queueing for a
-    /// lock uses up a revision without changing a key. So revisions that neither the key changes
-    /// nor the current holders and waiters explain may belong to released locks.
+    /// The daemon doesn't report released locks, so this counts revisions. Each key change uses
+    /// one, and so does each request that takes or queues for a lock. Subtract the key changes and
+    /// the current holders and waiters. Any revisions left over may belong to released locks.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {

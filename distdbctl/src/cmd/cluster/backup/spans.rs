@@ -11,8 +11,8 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// A row of `backup show DIR`: a range of times and revisions, and either its final state hash or
-/// how much of it can be restored.
+/// A row of `backup show DIR`: a range of times and revisions. The row describes either one full
+/// backup with its later changes, or, as with `--spans`, one period of the timeline.
 #[derive(Debug, Serialize)]
 struct RestorableSpanRow {
     from: String,
@@ -23,8 +23,10 @@ struct RestorableSpanRow {
     last: BackupSpanDetailColumn,
 }
 
-/// The last column of `backup show DIR`. `Hash` is the state hash at the end of a full backup and
-/// its later changes. `Restores` says how precisely a time span can be restored, such as "exact".
+/// The last column of `backup show DIR`.
+///
+/// - `Hash`, in a row for a backup: the hash of the data after its last change.
+/// - `Restores`, in a row for a period: how precisely it can be restored, such as "exact".
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum BackupSpanDetailColumn {

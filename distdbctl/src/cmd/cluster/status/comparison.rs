@@ -68,20 +68,23 @@ pub(super) struct SuspectPair {
     /// The indexes of the two nodes in the list of statuses.
     first: usize,
     second: usize,
-    /// For each value of `hash_a XOR hash_b` (the two nodes' state hashes), the number of
-    /// comparisons that gave it. If one value dominates, the nodes' data really differs, and writes
-    /// in flight are not the cause.
+    /// How often each difference between the two nodes' state hashes was seen. A difference is the
+    /// XOR of the two hashes.
     ///
-    /// The value can recur even under load, because a state hash is the XOR of one hash per
-    /// replication mode. If one mode differs, writes that both nodes have applied in other modes
-    /// cancel out.
+    /// Writes in flight give another difference each time. So if one difference keeps recurring,
+    /// the nodes really hold different data.
+    ///
+    /// This works even while other replication modes are being written. A state hash is the XOR of
+    /// one hash per mode, so the modes that agree cancel out.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
 impl SuspectPair {
-    /// Returns whether the state hashes in two fresh statuses of the nodes still differ. If both
-    /// report the same applied Raft index and causal clock, it also records how the hashes differ.
-    /// `is_lasting` later checks whether the same difference keeps recurring.
+    /// Compares two nodes again, after their state hashes have differed. Returns whether the hashes
+    /// in their fresh statuses differ too.
+    ///
+    /// If both nodes are at the same Raft index and causal clock, the XOR of the hashes is counted.
+    /// `is_lasting` uses these counts to tell a real difference from writes in flight.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;

@@ -40,9 +40,9 @@ pub(super) fn last_versions(
     let line = client.call_raw(&request(None, page_limit), None)?;
     let first = decode::reply::<reply::History>(&line)?;
     let page = first.result.expect("a success has a result");
-    // Searching backwards for the key's last changes needs the latest revision as a starting point.
-    // The reply's header gives it only for a key in raft mode. For other keys, the whole history is
-    // read instead.
+    // If the key has many changes, skip the old ones by searching backwards from the latest
+    // revision. The reply gives that revision only for a key in raft mode. For any other key, read
+    // the whole history.
     let last = first.header.revision.filter(|_| first.header.mode == Some(Mode::Raft));
     if let Some(last) = last.filter(|_| page.more && page_limit.is_some()) {
         let read = |from, count| client.call(&request(Some(from), Some(count)));
@@ -78,15 +78,14 @@ fn search(
     let Range { start: mut floor, mut end } = revisions;
     let mut latest = VecDeque::new();
     let mut width = limit as u64;
-    // `None` until a range of revisions turns out to hold more changes than are needed. From then
-    // on, all changes still needed are known to be at or after this revision, and a binary search
-    // begins.
+    // The oldest revision that can still hold one of the key's last `limit` changes. It is unknown
+    // until a read finds more changes than are needed. From then on, the loop is a binary search.
     let mut lower_bound: Option<u64> = None;
     while latest.len() < limit && floor < end {
         let missing = (limit - latest.len()) as u64;
-        // Binary search: read the newer half of `lower_bound..end`. But read at least as many
-        // revisions as there are changes still `missing`. A revision changes a key at most once, so
-        // such a range can't hold too many.
+        // Binary search: read the newer half of `lower_bound..end`, but no fewer than `missing`
+        // revisions. A key changes at most once per revision, so a narrower range could not supply
+        // all missing changes.
         if let Some(lower_bound) = lower_bound {
             width = missing.max(end.saturating_sub(lower_bound) / 2);
         }

@@ -204,9 +204,9 @@ fn newest_items(
     scan.limit = limit.max(1) as u64;
     let mut items = scan_items(client, scan.clone())?;
     if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
-        // The limit may have cut off some of the keys that were written in the revision `oldest`.
-        // The scan breaks such ties in favor of the first names, but `history` needs the last
-        // names. So fetch that revision's keys again, in descending order of name.
+        // The scan's limit may have split the keys that were written together in the revision
+        // `oldest`. It then kept those that sort first, but `history` must show those that sort
+        // last. So fetch that revision's keys again, in descending key order.
         items.retain(|item| item.mod_revision > oldest);
         scan.sort = Sort::Key;
         scan.min_mod_revision = oldest;
@@ -214,8 +214,9 @@ fn newest_items(
         scan.limit -= items.len() as u64;
         items.extend(scan_items(client, scan)?);
     }
-    // `history` shows only keys in raft mode. If some of the scanned keys are in another mode now,
-    // dropping them could leave fewer than `limit`. So read all keys with the prefix instead.
+    // The scan may have returned keys that are no longer in raft mode, which `history` doesn't
+    // show. Just filtering them out could leave fewer than `limit` keys. So fall back to reading
+    // the prefix without a limit.
     if items.iter().any(|item| modes.mode_of(item.key.as_str()) != Mode::Raft) {
         return prefix_update::items_at(client, prefix, at, modes);
     }

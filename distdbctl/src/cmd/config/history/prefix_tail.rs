@@ -28,25 +28,26 @@ use common::ops::span::Span;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// `history --prefix --limit N` looks for the start of the last N changes by reading the prefix's
-/// keys at evenly spaced past revisions. The spacing is the length of the history divided by this
-/// number.
+/// The number of equal steps in which `history --prefix --limit N` walks back through the whole
+/// history. At each step it looks at the prefix's keys, and it stops once it has seen N changes.
+/// Only the history from there on must then be replayed.
 const STRIDES: u64 = 64;
 
-/// The minimum spacing, in revisions, at which `history --prefix --limit` samples past states of
-/// the prefix. With this minimum, a short history takes only a few round trips.
+/// The smallest step, in revisions, by which `history --prefix --limit N` walks back in search of
+/// the last N changes. Smaller steps would waste round trips on a short history.
 const STRIDE_MIN: u64 = 63;
 
 /// How many past revisions of a prefix are sampled in one round trip. Each sample is a scan that
 /// makes the node visit all keys with the prefix.
 const SAMPLES_PER_ROUND: u64 = 8;
 
-/// The most round trips spent on estimating where a prefix's last changes begin. After these, the
-/// best estimate so far is used.
+/// The most round trips that `history --prefix --limit N` spends on finding how far back the last N
+/// changes reach. It then replays history from its best estimate so far.
 const ROUNDS_MAX: usize = 32;
 
-/// How many of a prefix's most recently written keys are fetched, at most, for each sampled
-/// revision.
+/// The most keys that are fetched per past revision, when `history --prefix --limit N` looks for
+/// the last N changes. It fetches the most recently written keys, and counts changes by comparing
+/// them between revisions.
 const SAMPLED_KEYS_MAX: u64 = 8;
 
 /// A summary of the keys with a prefix at one past revision. Comparing two summaries gives a lower
@@ -113,8 +114,8 @@ pub(super) fn estimate_start(
 /// A search for the revision at which the last `wanted` changes of a prefix begin. It holds samples
 /// of the prefix's keys at past revisions, and chooses which revisions to sample next.
 struct TailSearch {
-    /// The lower end of the search: the oldest revision at which the node can still read the
-    /// prefix.
+    /// The oldest revision that the node can still read. The search for a prefix's last changes
+    /// goes back no further.
     oldest: u64,
     last: u64,
     wanted: u64,
@@ -127,9 +128,11 @@ impl TailSearch {
         self.samples = self.samples.split_off(&self.oldest);
     }
 
-    /// Returns the latest revision from which the history should hold at least `wanted` changes of
-    /// the prefix. The changes are counted by comparing the prefix's keys at the revisions sampled
-    /// so far. Returns `None` if the samples don't show that many changes yet.
+    /// Returns the revision from which to replay history to get the last `wanted` changes. Returns
+    /// `None` if the search must look further back first.
+    ///
+    /// `samples` shows the keys at some past revisions. This adds up the changes between
+    /// neighbouring samples, newest first, until there are enough.
     fn proven_start(&self) -> Option<u64> {
         let mut proven = 0;
         let earliest = self.intervals().find(|interval| {
@@ -148,9 +151,10 @@ impl TailSearch {
         if self.proven_start().is_some() || first <= self.oldest {
             return self.newest_unclear().map(|interval| interval.split()).unwrap_or_default();
         }
-        // Shortcut after the first sample, which lists the most recently written keys. If it has
-        // `wanted` keys, their puts alone are enough changes. So sample next just before the oldest
-        // of these puts, which costs the node less than stepping further back.
+        // So far, only the latest revision was read, which gave the most recently written keys.
+        // Suppose the user wants the last 5 changes, and there are 5 such keys. Then those changes
+        // can't begin before the oldest of the 5 puts. So read the revision just before that put
+        // next, which is cheaper than reading many older ones.
         let shows_enough = first == self.last && sample.newest.len() as u64 >= self.wanted;
         if let Some(item) = sample.newest.last().filter(|_| shows_enough) {
             return BTreeSet::from([item.mod_revision.saturating_sub(1).max(self.oldest)]);
@@ -159,17 +163,20 @@ impl TailSearch {
         (1..=SAMPLES_PER_ROUND).map(step_back).collect()
     }
 
-    /// Returns the range of revisions in which to take more samples of the prefix's keys, or `None`
-    /// if no more are needed. It is the newest range between two samples that may hide changes
-    /// which those samples don't show. Ranges older than the last `wanted` changes are ignored.
+    /// Returns the range of revisions to examine more closely next, or `None` if the estimate is
+    /// good enough.
+    ///
+    /// The search knows the keys only at some revisions, so it can overlook changes in between. It
+    /// would then replay more history than needed. This picks the newest range where that seems
+    /// likely, among those with the last `wanted` changes.
     fn newest_unclear(&self) -> Option<SampleInterval<'_>> {
         let mut missing = self.wanted;
         let mut intervals = self.intervals().peekable();
         while let Some(interval) = intervals.next().filter(|_| missing > 0) {
             let proven = interval.proven_changes().min(missing);
-            // A key that is created and deleted between two samples shows up in neither. Such
-            // hidden changes are more likely in this range of revisions if keys were deleted in the
-            // next older range.
+            // Only the two ends of `interval` were read, so changes inside it may have been
+            // overlooked. For example, a key may have been created and deleted again. Suspect that
+            // if the interval has known changes, follows one with deletions, or is unusually wide.
             let follows_deletion = intervals.peek().is_some_and(SampleInterval::loses_keys);
             let is_suspect = proven > 0 || follows_deletion || interval.width() > self.stride();
             if is_suspect && interval.width() > proven.max(1) {
@@ -222,9 +229,11 @@ impl SampleInterval<'_> {
         self.later.key_count < self.earlier.key_count
     }
 
-    /// Returns how many key changes this range of revisions holds at least, by comparing the
-    /// prefix's keys at its two ends. It can overcount in one case: a transaction that writes a key
-    /// twice raises the key's version by two, but is a single change.
+    /// Estimates how many changes this range of revisions holds, by comparing the keys before and
+    /// after it.
+    ///
+    /// The estimate is normally a lower bound. It can be too high only if a transaction wrote a key
+    /// twice. That raises the key's version by two, but is a single change.
     fn proven_changes(&self) -> u64 {
         let puts: u64 = self.later.newest.iter().map(|item| self.proven_puts(item)).sum();
         let created_or_deleted = self.later.key_count.abs_diff(self.earlier.key_count);
@@ -243,8 +252,11 @@ impl SampleInterval<'_> {
         puts.min(item.mod_revision.saturating_sub(self.after))
     }
 
-    /// Returns the revisions inside this range at which to read the prefix's keys next. They are
-    /// evenly spaced. The revisions at and just before the range's newest put are added.
+    /// Chooses revisions that split this range into smaller ones, to locate its changes more
+    /// exactly.
+    ///
+    /// Most are evenly spaced. Two more enclose the range's newest put, which gives that known
+    /// change a range of its own.
     fn split(&self) -> BTreeSet<u64> {
         let step = (self.width() / SAMPLES_PER_ROUND) | 1;
         let spaced = (1..SAMPLES_PER_ROUND).map(|steps| self.until.saturating_sub(steps * step));

@@ -20,7 +20,8 @@ static ROOT: LazyLock<Command> = LazyLock::new(|| {
     root
 });
 
-/// The flags of other tools that take a value.
+/// The flags that take a value in other tools, such as etcdctl and Consul. Knowing them keeps the
+/// value from being mistaken for an operand.
 const FOREIGN_FLAGS_WITH_VALUE: &str = "--endpoints --endpoint --peers -C -d -D --discovery-srv \
     --discovery-srv-name -w --write-out --command-timeout --total-timeout --dial-timeout \
     --keepalive-time --keepalive-timeout --cacert --cert --key --ca-file --cert-file --key-file \
@@ -36,7 +37,8 @@ const FOREIGN_FLAGS_WITH_VALUE: &str = "--endpoints --endpoint --peers -C -d -D 
 const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -shell -pass-stdin \
     -verbose -child-exit-code -acquire -release";
 
-/// The short switches of etcdctl and rm(1).
+/// The one-letter switches of etcdctl and rm(1) that users may type out of habit, as in
+/// `delete -rf`. They are recognized as flags even if the distdbctl command doesn't have them.
 const SHORT_SWITCHES: &str = "rfpli";
 
 impl RewritableCommandLine {

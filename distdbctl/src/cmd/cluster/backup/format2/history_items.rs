@@ -44,9 +44,9 @@ pub(super) fn to_backup_items(
         let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
         let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
         let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
-        // This change may already be in `items`: the list starts with the key's value at the oldest
-        // uncompacted revision, and this may be the put that wrote it. Then only fill in the
-        // author, which that item lacks.
+        // Don't add the same put twice. `first` is already in `items`, and the key's history may
+        // begin with the put that wrote it. In that case, just copy the author, which `first`
+        // lacks.
         if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
             entry.author = author;
             continue;

@@ -12,11 +12,11 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::term::client::CliNodeClient;
 
-/// The candidate locks that a backup has found by searching a daemon's files: lock name, then the
-/// lease that requested the lock, then shared or exclusive.
+/// The lock requests found in the files of a 0.1 daemon, which has no operation to list its locks
+/// for a backup. Maps `lock name -> requesting lease -> shared or exclusive`.
 ///
-/// The sharing is `None` if the files show both kinds for that lease. That can happen because the
-/// log also contains requests that had no effect, and locks that were released.
+/// The last part is `None` if the files show both a shared and an exclusive request. That can
+/// happen because the log also has failed requests and released locks.
 pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// Finds the daemon's data directory through the `LOCK` file that its process has open. Returns
@@ -35,8 +35,9 @@ pub(super) fn data_directory(client: &CliNodeClient) -> Option<PathBuf> {
     locked.find(|directory| directory.join("node").is_file())
 }
 
-/// How many times the daemon's data directory is listed while its files are searched for lock
-/// names. A snapshot during the search creates new files, which only a later listing finds.
+/// A 0.1 daemon can't list its locks, so a backup searches its data directory for their names. The
+/// directory is read this many times, because the daemon may write a new snapshot during the
+/// search.
 const LISTINGS_MAX: usize = 8;
 
 /// Finds lock names for a backup, by searching a running daemon's snapshots and log for bytes that
