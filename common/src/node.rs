@@ -90,8 +90,11 @@ pub enum Message {
 
 impl Message {
     /// Returns whether this message is a heartbeat between members. Heartbeats are `Broadcast`
-    /// messages, whatever the cluster's mode. `SyncRefused` counts as one, because it is also sent
-    /// as a keep-alive while the real heartbeats wait for a disk write.
+    /// messages in every replication mode.
+    ///
+    /// `Compare` is a heartbeat that also carries hashes of the sender's keys. `SyncRefused`
+    /// doubles as a keep-alive while real heartbeats wait for a disk write, because peers ignore a
+    /// refusal that they did not ask for.
     pub fn is_heartbeat(&self) -> bool {
         use broadcast::message::Message::{Compare, Heartbeat, SyncRefused};
         matches!(self, Self::Broadcast(Heartbeat(_) | Compare(..) | SyncRefused { .. }))
@@ -200,8 +203,10 @@ pub struct Node {
     /// The part of this node that serves keys in causal mode. It exists only together with
     /// `raft_mode`, because Raft decides who the members are, and which keys are causal.
     causal: Option<Causal>,
-    /// The last reading of the wall clock, as `(monotonic time, Unix time in milliseconds)`. Raft
-    /// mode and causal mode start only when the node joins a cluster, and get this reading then.
+    /// The last reading of the wall clock, as `(monotonic time, Unix time in milliseconds)`.
+    ///
+    /// `raft_mode` and `causal` need the time too, but are created only when the node joins a
+    /// cluster. They are then initialised with this reading.
     wall_clock: Option<(Time, u64)>,
     /// The latest known report of a completed backup, and when this node received it. It is used
     /// only in a cluster without a Raft log; other clusters record backups in the log.
@@ -229,12 +234,12 @@ pub struct Node {
     /// When the disk's capacity was last measured, and the result.
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
-    /// This node's pending confirmation that a prefix has no keys here, which is needed before the
-    /// prefix's replication mode can change. It is
-    /// `(Raft index of the mode change, position in causal mode's log)`.
+    /// A change of a prefix's replication mode that this node is about to confirm. By confirming,
+    /// the node declares that it has no keys with that prefix.
     ///
-    /// The confirmation waits until that position is on disk. Otherwise a crash could bring deleted
-    /// keys back.
+    /// The deletions of such keys must be on disk first, or a crash could bring the keys back. The
+    /// pair is
+    /// `(Raft index of the change, position up to which causal mode's log must be on disk)`.
     empty_mode_change: Option<(u64, u64)>,
     /// The log entry of the last Raft configuration whose members were passed to causal mode. If
     /// the current configuration has another id, causal mode's member list needs updating.
@@ -444,8 +449,8 @@ impl Node {
         }
     }
 
-    /// Changes the address that this node advertises. Kept for released programs; new code passes
-    /// [`Input::OwnAddress`].
+    /// Changes the address that this node advertises. New code passes [`Input::OwnAddress`]
+    /// instead; this method exists only for backward compatibility.
     #[doc(hidden)]
     pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);

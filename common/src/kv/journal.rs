@@ -26,18 +26,19 @@ use crate::modes::ModeTable;
 /// continuous backups. It suffices for about 50,000 grants or renewals of leases.
 const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The memory limit for key changes that wait to be fetched by a continuous backup. It holds
-/// several seconds of writes at network speed. Beyond it, the oldest changes are dropped.
+/// The memory limit for key changes that a continuous backup has yet to fetch. Beyond it, the
+/// oldest changes are dropped. The limit suffices for several seconds of writes at network speed.
 ///
-/// The changes of the single largest log entry don't count towards the limit. Otherwise one large
-/// delete would push out everything before it.
+/// One log entry, such as a large delete, could exceed the limit alone and push out all earlier
+/// changes. So the largest entry is not counted.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The approximate fixed memory cost of each record that is buffered for continuous backups. The
 /// size of the record's data is added to this.
 const BASE_BYTES: usize = 256;
 
-/// The most log entries whose table changes the backup journal can hold within its memory limit.
+/// The maximum number of log entries that the journal for continuous backups can record within its
+/// memory limit. Only entries that change leases, locks or other tables count.
 pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
 
 /// Buffers the recent changes of a node's replicated state for continuous backups. Cloning is O(1).
@@ -159,9 +160,9 @@ impl Journal {
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
         let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
-        // Fast path: the backup has fetched every buffered change, so drop the whole buffer at
-        // once. That is cheap, because the backup still holds a reference to it, and nothing is
-        // freed here.
+        // Fast path: if all buffered changes have been fetched, drop them at once. This frees no
+        // memory here, and so is cheap: the running backup has a clone of the journal, which shares
+        // them.
         if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
             *backlog = JournalKeyChanges::after(last.revision);
         }

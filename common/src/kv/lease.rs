@@ -53,10 +53,11 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns how long the lease has left at `log_ms`, a time on the clock in Raft's log entries.
+    /// Returns the lease's remaining time. `log_ms` is the current time, as the leader stamps it on
+    /// Raft entries.
     ///
-    /// If the lease is renewed without log entries, the replicated state does not know its last
-    /// renewal. The result is then the full TTL, as an upper bound.
+    /// Some leases are renewed without Raft entries, so their last renewal is unknown here. For
+    /// those, this returns the full TTL as an upper bound.
     pub fn remaining_ms(&self, log_ms: u64) -> u64 {
         if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
     }
@@ -73,9 +74,11 @@ impl Lease {
         first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
     }
 
-    /// Returns the index of the last Raft log entry that granted or renewed this lease, if its
-    /// renewals normally bypass the log. Returns `None` for an ordinary lease, whose renewals are
-    /// all logged.
+    /// Returns the index of the last Raft entry that granted or renewed this lease. Returns `None`
+    /// for an ordinary lease.
+    ///
+    /// Only a lease whose renewals normally bypass the Raft log stores that index. It has no expiry
+    /// time, so its `ends_ms` holds `NEVER_MS` plus the index instead.
     pub(crate) fn logged_at(&self) -> Option<u64> {
         self.ends_ms.checked_sub(NEVER_MS)
     }
@@ -242,8 +245,10 @@ impl Leases {
         all.take_while(move |(ends_ms, _)| *ends_ms <= now_ms).filter_map(|(_, id)| self.get(*id))
     }
 
-    /// Returns when the next lease expires, by the clock in Raft's log entries. Leases that are
-    /// renewed without log entries don't expire by that clock, and are ignored.
+    /// Returns the earliest expiry time of any lease, comparable with the timestamps of Raft
+    /// entries.
+    ///
+    /// A lease that is renewed without Raft entries has no stored expiry time, so it is ignored.
     pub fn ends_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms).filter(|ends_ms| *ends_ms < NEVER_MS)
     }
@@ -257,9 +262,11 @@ impl Leases {
         self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
     }
 
-    /// Iterates over the leases whose renewals bypass the Raft log, as `(ends_ms, id)` in ascending
-    /// order. To resume, pass the last returned item as `position`. Only a log entry can move a
-    /// lease in this order.
+    /// Iterates over the leases that are renewed without Raft entries, as `(ends_ms, id)` in
+    /// ascending order.
+    ///
+    /// To read them in batches, pass the last item of the previous batch as `position`. The order
+    /// changes only when a Raft entry is applied.
     pub(crate) fn unlogged_after(
         &self,
         position: Option<(u64, LeaseId)>,
@@ -282,8 +289,8 @@ impl Leases {
         self.end_if_own_and_unused(id);
     }
 
-    /// Removes the lease `id` if a put with a TTL created it, and nothing is attached to it any
-    /// more. Attached locks keep it alive too, because this function would not release them.
+    /// Removes the lease `id` if a put with a TTL created it, and it has no keys or locks left.
+    /// Removing it while it still has locks would leave those locks unreleased.
     fn end_if_own_and_unused(&mut self, id: LeaseId) {
         let is_over = |lease: &Lease| lease.keys.is_empty() && lease.locks.is_empty();
         if self.get(id).is_some_and(|lease| lease.is_own && is_over(lease)) {
@@ -298,7 +305,7 @@ impl Leases {
         true
     }
 
-    /// Detaches a claim from a lease.
+    /// Records that the lease `id` no longer holds or waits for the lock `name`.
     pub fn release(&mut self, id: LeaseId, name: &Key) {
         if let Some(lease) = self.all.get_mut(&id) {
             self.members -= u64::from(lease.locks.remove(name).is_some());

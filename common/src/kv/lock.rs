@@ -18,11 +18,15 @@ use crate::kv::map_diff::difference;
 use crate::ops::locks::Sharing;
 use crate::value::Value;
 
-/// The most free locks (no holder, no waiter) whose last fencing tokens stay valid. Beyond this,
-/// the lock with the oldest token is forgotten, and writes that present that token are refused.
+/// How many released locks are remembered, so that their last fencing tokens stay valid. Only locks
+/// with no holder and no waiter count.
+///
+/// Beyond this limit, the lock with the oldest token is forgotten. Writes with that token are then
+/// refused.
 const IDLE_MAX: usize = 16_384;
 
-/// The approximate size of a claim beyond its value and the lock's name, in bytes.
+/// The approximate size of one request for a lock, excluding the request's value and the lock's
+/// name.
 const CLAIM_BYTES: u64 = 256;
 
 /// The most claims, granted or waiting, that one lock can have.
@@ -66,15 +70,16 @@ pub struct GrantEvent {
 /// The holders of a lock, and the number of waiting claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held<'a> {
-    /// The token and the claim of the first holder, if the lock is held.
+    /// The first holder's fencing token and lock request, or `None` if nobody holds the lock.
     pub first: Option<(u64, &'a Claim)>,
     /// The number of holders.
     pub holders: usize,
-    /// The number of waiting claims.
+    /// How many requests are queued for the lock, and not granted yet.
     pub waiting: usize,
 }
 
-/// The table of all locks, with their queues and their valid fencing tokens.
+/// The table of all locks, with their queues and fencing tokens. A token stays valid after its lock
+/// is released, until the lock is granted again.
 ///
 /// Invariants:
 ///
@@ -93,11 +98,12 @@ pub struct Locks {
 /// One record of [`Locks`] in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
-    /// A claim, with its lock and token.
+    /// A granted or waiting request for a lock, as `(lock name, fencing token, request)`.
     Claim(Key, u64, Claim),
-    /// A lock's name, and a fencing token that is still valid for it. The token belongs to a
-    /// current holder, or to one that has released the lock since it was last granted. In a
-    /// snapshot, these rows follow all `Claim` rows.
+    /// A fencing token with which writes are still accepted, as `(lock name, token)`. A token is
+    /// valid while its owner holds the lock, and afterwards until the lock is granted again.
+    ///
+    /// In a snapshot, these rows follow all `Claim` rows.
     Valid(Key, u64),
 }
 

@@ -293,7 +293,7 @@ impl Remembered {
         BASE + self.0.len() as u64
     }
 
-    /// Decodes the outcome.
+    /// Decodes the stored bytes into the outcome with which a retry is answered.
     pub fn outcome(&self) -> Outcome {
         postcard::from_bytes(&self.0).expect("it was made of an outcome")
     }
@@ -398,7 +398,7 @@ pub enum Refused {
     NoLease,
     /// There is already a lease with this id.
     LeaseExists,
-    /// The limit on leases, or on the claims to one lock, is reached.
+    /// There are too many leases, or too many holders and waiters for one lock.
     TooMany,
     /// The key's value is not a number, so it can't be incremented or compared numerically.
     NotANumber,
@@ -424,8 +424,8 @@ pub enum Refused {
     /// This is a retry of a command that was already executed. Its original answer can't be
     /// repeated, because the values in it were dropped to save memory.
     Untold,
-    /// This is a retry of a command that was already executed, and changed nothing. The values in
-    /// its original answer were dropped to save memory.
+    /// The command is a retry, and its original answer was dropped to save memory. The original
+    /// execution changed nothing.
     UntoldUnchanged,
     Trust(Distrust),
     /// The key does not exist, but the command needs its current value or lease.

@@ -31,7 +31,7 @@ const _: () = assert!(
         < ANSWER_BYTES_MAX - ANSWER_ENVELOPE_BYTES
 );
 
-/// A key with its value and metadata, as the input for a page.
+/// A key with its value and metadata, from which one item of a `list` reply is built.
 #[derive(Debug, Clone)]
 pub struct Row<'a> {
     pub key: &'a Key,

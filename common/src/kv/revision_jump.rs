@@ -22,9 +22,11 @@ use std::time::Duration;
 
 use crate::time::micros;
 
-/// How long a restore or a recovery pauses before it derives its new revision from the wall clock.
-/// The pause puts the new revision far above any that an earlier restore derived. Nodes can then
-/// tell, from the size of the jump, that the revisions in between were skipped.
+/// How long a restore or a recovery sleeps before it derives its new revision from the wall clock.
+///
+/// That revision grows by at least 100,000 for each second on the clock. So the sleep leaves a
+/// large gap above any revision that an earlier restore derived. By that gap, nodes recognise the
+/// revisions in between as skipped.
 pub const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The wall-clock times that are accepted as correct when a restore derives its new revision from
@@ -36,9 +38,10 @@ const PLAUSIBLE_US: Range<u64> = 1_767_225_600_000_000..4_000_000_000_000_000;
 /// above a given revision.
 pub const REVISION_ABOVE_MAX: u64 = PLAUSIBLE_US.end;
 
-/// The revisions with 14 digits, the most that Lua's JSON preserves. A restore or a recovery
-/// normally jumps into this range, at a point given by the wall clock: the range's start, plus one
-/// for every [`SHORT_STEP_US`] microseconds since 2026.
+/// The range in which a restore or a recovery normally picks the revision to continue at. It picks
+/// the range's start, plus one for every [`SHORT_STEP_US`] microseconds since 2026.
+///
+/// These numbers have 14 digits, because clients that use Lua's JSON would lose any further digits.
 const SHORT_REVISIONS: Range<u64> = 10_000_000_000_000..100_000_000_000_000;
 const SHORT_STEP_US: u64 = 10;
 
@@ -50,9 +53,11 @@ const LONG_REVISION_MIN: u64 = 1_000_000_000_000_000;
 /// the wall clock.
 const GAP_MIN: u64 = 1_000_000;
 
-/// A revision counts as skipped by a restore or a recovery if the next change of a key is at least
-/// this many revisions later. A restore or a recovery that can't trust the wall clock skips at
-/// least twice as many.
+/// If no key changes for this many revisions, nodes assume that a restore or a recovery skipped
+/// them.
+///
+/// Normally the wall clock decides how many revisions are skipped. If the clock is wrong, a fixed
+/// number is used. That number is at least twice this one, so that the skip is recognised.
 const FIXED_GAP_MIN: u64 = 1 << 30;
 
 /// A restore or a recovery derives its new revision from the wall clock, and may have to wait until
@@ -71,13 +76,14 @@ pub fn revision_after(reached: u64, gap: u64, unix_us: u64) -> u64 {
     reading.filter(|reading| *reading >= reached + GAP_MIN).unwrap_or(reached + gap)
 }
 
-/// Converts the Unix time `unix_us` to the revision that a restore or a recovery jumps to. The
-/// scale depends on `reached`, the highest known revision:
+/// Converts the Unix time `unix_us` to the revision at which a cluster continues after a restore or
+/// a recovery.
 ///
-/// - Below 10^14, the result has 14 digits: 10^13, plus the time since 2026 in units of 10 µs.
-/// - From 10^14 on, the result is `unix_us` itself.
+/// The result normally has 14 digits, the most that clients with Lua's JSON can preserve. It is
+/// 10^13, plus the time since 2026 in units of 10 µs. If the highest known revision, `reached`,
+/// already has more digits, the result is `unix_us` itself.
 ///
-/// Returns `None` if the time is implausible, or too late for the 14-digit scale when that applies.
+/// Returns `None` if the time is implausible, or if the 14-digit formula overflows into 15 digits.
 pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     let since_2026 = Some(unix_us).filter(|time| PLAUSIBLE_US.contains(time))? - PLAUSIBLE_US.start;
     if reached >= SHORT_REVISIONS.end {
@@ -87,9 +93,11 @@ pub fn clock_reading(reached: u64, unix_us: u64) -> Option<u64> {
     SHORT_REVISIONS.contains(&reading).then_some(reading)
 }
 
-/// Returns how long a restore or a recovery must sleep before it derives its new revision from the
-/// wall clock. That revision must be well above `reached`, the highest known one. This takes a wait
-/// if `reached` was itself derived from the clock a few seconds ago.
+/// Returns how long a restore or a recovery must sleep before it picks its new revision.
+///
+/// The new revision is computed from the wall clock, and must be well above `reached`, the highest
+/// known revision. If another restore ran a few seconds ago, the clock has not advanced far enough
+/// yet.
 pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
     let missing = clock_reading(reached, unix_us)
         .map_or(0, |reading| (reached + GAP_MIN).saturating_sub(reading));
@@ -99,11 +107,11 @@ pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
 }
 
 /// Returns the Raft log index at which a cluster continues after a restore or a recovery. It is
-/// normally the Unix time in microseconds, `unix_us`. If that time is implausible or below `least`,
-/// the index is `least` plus a pseudo-random offset.
+/// normally `unix_us`, the Unix time in microseconds.
 ///
-/// Unlike a revision, the index may be ahead of the clock: the lease ids that are derived from it
-/// only have to be unique.
+/// If that time is implausible or below `least`, the result is `least` plus a pseudo-random offset.
+/// A later restore may then pick a lower index, which is harmless. Lease ids are derived from the
+/// index, but they only have to be unique, not ascending.
 pub fn index_from(least: u64, unix_us: u64) -> u64 {
     let is_usable = unix_us >= least && PLAUSIBLE_US.contains(&unix_us);
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }
@@ -120,15 +128,11 @@ pub(super) struct UnchangedRun {
 }
 
 impl UnchangedRun {
-    /// Guesses whether a restore or a recovery jumped over `revision`. The evidence is a long
-    /// stretch of revisions in which no key changed.
+    /// Guesses whether `revision` never existed, because a restore or a recovery skipped it. The
+    /// evidence is a long stretch of revisions in which no key changed.
     ///
-    /// Lock requests also consume revisions without changing keys, so very many of them cause a
+    /// Lock requests also use up revisions without changing keys, so very many of them cause a
     /// false positive. A client that reads at such a revision then starts over needlessly.
-    ///
-    /// Transactions depend on the result, so all members must agree on it. A shorter jump to a
-    /// 14-digit revision therefore counts only from cluster version 5 on: older members don't
-    /// detect it.
     pub(super) fn is_gap(self, cluster_version: u32) -> bool {
         let distance = self.next.saturating_sub(self.revision);
         let is_after_pause = distance >= micros(RESTORE_PAUSE) / SHORT_STEP_US;
@@ -136,6 +140,8 @@ impl UnchangedRun {
             && is_after_pause
             && self.next.saturating_sub(self.previous) >= GAP_MIN;
         let is_long_gap = self.next >= LONG_REVISION_MIN && distance >= GAP_MIN;
+        // Members older than cluster version 5 don't recognise `is_short_gap`. Transactions depend
+        // on this result, so all members must agree on it. So ignore that case until version 5.
         distance >= FIXED_GAP_MIN || is_long_gap || is_short_gap && cluster_version >= 5
     }
 }

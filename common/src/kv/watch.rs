@@ -202,14 +202,15 @@ impl Watches {
         Some(Answer::Watch(WatchLine::End { id, end: true, resume, error }))
     }
 
-    /// Whether there are no watches.
+    /// Whether no client has an open watch on this node.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Whether any `watch_range` request is open. Its client may pause by ending the watch and
-    /// resuming it shortly after. The node then delays freeing compacted history, so that the watch
-    /// can still resume.
+    /// Whether any open watch was started by `watch_range`.
+    ///
+    /// The client of such a watch may pause it, by ending it and resuming shortly afterwards. To
+    /// allow for that, the node keeps compacted history a little longer.
     pub(crate) fn may_pause(&self) -> bool {
         self.ranges > 0
     }
@@ -224,8 +225,8 @@ impl Watches {
         self.all.get(&request).map(|open| &open.watch)
     }
 
-    /// Whether the watch `request` was started by `watch_range`. Such a watch follows only keys in
-    /// raft mode, even if the mode of a prefix changes later.
+    /// Whether the watch `request` was started by `watch_range`. Such a watch reports only changes
+    /// in raft mode. If its keys move to another replication mode, it does not follow them there.
     pub(crate) fn is_of_range(&self, request: RequestId) -> bool {
         self.all.get(&request).is_some_and(|open| open.filter.span.is_some())
     }

@@ -120,19 +120,20 @@ impl Node {
         self.check_rules_are_current(&call.request, user)
     }
 
-    /// Checks a request to show or renew the user's own lease. The user needs access to the keys or
-    /// locks that are attached to the lease.
+    /// Checks that the user has access to a lease's keys or locks, if `request` shows or renews
+    /// that lease.
     ///
-    /// Leases of other users are not checked here. A change to one is refused later, when its log
-    /// entry is applied.
+    /// A lease that belongs to another user passes this check, and is refused later. A read is
+    /// refused when its reply is filtered, and a change when its log entry is applied.
     fn check_lease_contents(&self, limited: Limited<'_>, request: &Request) -> Result<(), Failure> {
         let Limited { rules, user } = limited;
         let own = |id| {
             let lease = self.raft_mode.as_ref()?.state().leases.get(id)?;
             (lease.owner.as_ref()?.user() == user.actor.user()).then_some(lease)
         };
-        // Check all keys of the lease, not only the requested page: by choosing where the page
-        // starts, a user could discover hidden keys.
+        // The user needs access to every key of the lease, not only to those on the requested page.
+        // Otherwise the user could try many page starts, and infer the names of forbidden keys from
+        // which requests are denied.
         if let Request::LeaseShow(show) = request
             && let Some(lease) = own(show.lease)
         {
@@ -210,9 +211,11 @@ impl Node {
     fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // Allow deletes outside raft mode, because a full disk may be why this node can't apply
-        // entries. Only its own clients can then free space, by deleting causal keys. This applies
-        // only to local Unix users, and only if no access rule names a local user or group.
+        // Still allow deleting keys in causal or broadcast mode. A full disk may be why this node
+        // can't apply entries. Then only its own clients can free space, by deleting causal keys.
+        //
+        // This is limited to local Unix users, and to clusters in which no access rule names a
+        // local user or group. There, all local users are administrators anyway.
         let frees_space = matches!(request, Request::Delete(_))
             && !raft_mode.state().rules.has_local()
             && !user.is_role();
@@ -332,8 +335,8 @@ impl AccessCheckedRead {
     ) -> bool {
         let verdict = self.check_access(rules);
         match answer {
-            // Never turn a "watch started" reply into a denial. If the access rules have changed to
-            // deny the watch, its final message reports that.
+            // Let the reply that starts a watch pass, even if `verdict` now denies access. The
+            // watch's final message reports the denial instead.
             Answer::Reply(_, Ok(Reply::Watch(begun))) => {
                 self.unfinished.extend(begun.state.iter().copied().map(Some));
             }

@@ -20,9 +20,9 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
-// Both restoring a backup (`REVISION_GAP`) and recovering from a lost majority (`RECOVERY_GAP`)
-// skip revisions. The restore must skip more: if the backup was taken before a recovery, the
-// restored cluster would otherwise reuse revisions from after that recovery.
+// A restore must skip more revisions than a recovery from a lost majority does. Suppose a backup is
+// taken, then the cluster is recovered, and later that backup is restored. With a smaller skip, the
+// restored cluster would reuse revisions that the recovered cluster has issued.
 const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
@@ -98,7 +98,9 @@ impl Node {
         let mut state = self.raft_mode?.into_last_state();
         state.revision = revision_after(state.revision, RECOVERY_GAP, unix_us);
         state.history.compact(state.revision);
-        // Forget the invitations: the other members may have used or withdrawn them.
+        // Forget the invitations: the rest of the old cluster may have used or withdrawn them
+        // without this node's knowledge. Remember only which cluster secrets were withdrawn, so
+        // that they are not accepted again.
         state.invitations.keep_only_removed_secrets();
         Arc::make_mut(&mut state.agents).forget_invitations();
         Some(Snapshot { last, configuration, state })

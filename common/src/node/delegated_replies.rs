@@ -57,9 +57,9 @@ impl Node {
             RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
-            // This page of a `list` was handed over in case keys of other replication modes must be
-            // merged in. It turns out that the whole prefix is in raft mode, so send the page as it
-            // is.
+            // Raft mode passes a page of a `list` to this function in case keys of other
+            // replication modes must be merged in. Here the whole prefix is in raft mode, so send
+            // the page unchanged.
             RaftReplyPartContent::Page(range, page)
                 if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
             {
@@ -80,9 +80,12 @@ impl Node {
         }
     }
 
-    /// Answers an invitation or backup request in a cluster without a Raft log. By default, returns
-    /// a bare reply without a token or backup data. If [`Self::delegate_replies`] was called,
-    /// returns `None`, and queues `facts` so that the daemon can build the full reply.
+    /// Answers an invitation or backup request in a cluster without a Raft log.
+    ///
+    /// The node itself can't produce an invitation's token or a backup's data. So if
+    /// [`Self::delegate_replies`] was called, this queues the request for the daemon to answer, and
+    /// returns `None`. Otherwise it returns a reply without the token or data. Either reply is
+    /// built from `facts`.
     pub(super) fn reply_or_delegate(
         &mut self,
         request: RequestId,

@@ -37,8 +37,8 @@ impl Node {
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
         let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
-            // This node has not joined a cluster, so no request works, whatever `mode` says. The
-            // configured mode would apply only to a cluster that this node creates.
+            // No request works until this node has joined a cluster. So ignore `mode`, which so far
+            // is only this node's setting for a cluster that it might create.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),

@@ -59,7 +59,7 @@ impl Node {
         Ok(free_space)
     }
 
-    /// The former name of [`Self::check_free_space`], kept for released programs.
+    /// The former name of [`Self::check_free_space`], kept for backward compatibility.
     #[doc(hidden)]
     pub fn look_for_room<D: Disk>(
         &mut self,
@@ -89,10 +89,10 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // Estimate the size of the next snapshots. Add the current input's size if causal mode has
-        // keys: the input may be a peer's causal write, which arrives without any check for space.
-        // Raft writes need no such margin, because the leader checks for space before it proposes
-        // them.
+        // Estimate the total size of the next Raft and causal snapshots. `input` is the size of the
+        // message that the node is about to handle. Count it too, because it may be a peer's causal
+        // write, which nobody has checked for space. For Raft writes, the leader checks before it
+        // proposes them.
         let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))

@@ -12,17 +12,21 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// Group commit delays the next disk sync only if the last one took at least this long. The delay
-/// is at most half of that time. On a faster disk it would be too short for clients to send more
-/// writes, and for the event loop's timer to measure.
+/// Group commit delays the next disk sync only if the last sync took at least this long.
+///
+/// A delay lasts at most half as long as the last sync. On a faster disk, clients could not send
+/// more writes in so short a delay. Nor could the event loop's timer measure it.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(4);
 
 /// The longest that group commit delays a disk sync to collect more writes. The delay is also
 /// limited to half the duration of the last sync.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Group commit backs off when delaying a disk sync failed to collect enough writes: this many
-/// syncs then start without a delay. So useless delays take at most 3 % of the time.
+/// How many disk syncs start without a group-commit delay, after one delay has collected too few
+/// writes.
+///
+/// A delay lasts at most half a sync. So with one in every 17 syncs, futile delays take at most 3 %
+/// of the time.
 const SYNCS_WITHOUT_PAUSE: u32 = 16;
 
 /// Decides when the next sync of Raft's log begins.
@@ -32,7 +36,7 @@ pub(super) struct GroupCommitDelay {
     /// The peak number of uncommitted Raft entries since the last disk sync ended. The next group
     /// commit tries to collect this many entries.
     in_flight: u64,
-    /// How many more disk syncs start at once, without waiting to collect more writes.
+    /// Counts down the disk syncs for which the group-commit delay is switched off.
     skips: u32,
 }
 
@@ -49,9 +53,11 @@ impl GroupCommitDelay {
         self.in_flight = self.in_flight.max(entries);
     }
 
-    /// Called when a disk sync ends, with its duration `took`. If the disk is slow and there are
-    /// concurrent writes, delays the next sync so that it can cover more of them. After a useless
-    /// delay, the next `skips` syncs are not delayed.
+    /// Decides whether to delay the next disk sync, so that it covers more writes. Call this when a
+    /// sync ends; `took` is its duration.
+    ///
+    /// The next sync is delayed if the disk is slow and there are concurrent writes. It is not
+    /// delayed if a recent delay collected too few writes.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
         let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {

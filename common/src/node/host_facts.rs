@@ -36,9 +36,8 @@ pub struct HostFacts {
 }
 
 impl HostFacts {
-    /// Builds the answer to `explain`, and appends this host's warnings to `facts`. `next` is the
-    /// advice for the operator. If `ok` is false and the leader's snapshot did not fit on this
-    /// node's disk, `next` is replaced by advice to free space.
+    /// Builds the answer to `explain` from the given parts, and adds this host's warnings. `next`
+    /// is the advice for the operator.
     pub fn explanation(
         &self,
         ok: bool,
@@ -46,6 +45,8 @@ impl HostFacts {
         mut facts: Vec<Fact>,
         mut next: Option<String>,
     ) -> Explain {
+        // If requests fail and the leader's snapshot did not fit on this node's disk, advise
+        // freeing space instead of `next`.
         if self.lacks_space_for_snapshot && !ok {
             let is = "the leader's latest snapshot did not fit on this node's disk".to_owned();
             facts.push(Fact { what: "snapshot".to_owned(), is, ok: false });

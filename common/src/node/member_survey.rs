@@ -61,10 +61,11 @@ impl Node {
         self.into_survivor_at(survey, 0)
     }
 
-    /// Returns the snapshot with which this node continues as the only member of its cluster, as
-    /// [`Self::into_survivor_of`] does. The new revision is derived from `unix_us`, the Unix time
-    /// in microseconds, if that time is plausible. It then exceeds the revisions of earlier
-    /// recoveries and restores.
+    /// Returns the snapshot with which this node restarts as a one-member cluster, after the
+    /// majority is lost. All other members that this node or `survey` knows are marked as removed.
+    ///
+    /// The new revision is derived from `unix_us`, the Unix time in microseconds, unless the clock
+    /// is obviously wrong. That puts the revision above those of earlier recoveries and restores.
     #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
         let own = self.config.node;
@@ -80,7 +81,8 @@ impl Node {
     /// unknown or a member is disconnected, and on a follower also if a member is catching up.
     pub fn wants_survey(&self) -> bool {
         let lacks_leader = self.raft().is_some_and(|raft| raft.leader().is_none());
-        // Only the leader knows whether a lagging member catches up faster than writes arrive.
+        // If a member is lagging, a follower must ask the leader about it. Only the leader knows
+        // whether that member catches up faster than writes arrive.
         let has_lagging_member = self.raft().filter(|raft| !raft.leads()).is_some_and(|raft| {
             let mut members = raft.configuration().members();
             members.any(|(id, _)| raft.progress_of(id) == MemberProgress::CatchingUp)

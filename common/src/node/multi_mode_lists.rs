@@ -16,11 +16,11 @@ const BEHIND_RETRY_MS: u64 = 20;
 
 impl Node {
     /// Returns whether a `list` of `range` may have to merge keys from several replication modes.
-    /// It also returns `true` if the prefix is all in raft mode now, but that could change before
-    /// the request is answered.
+    /// That includes the case where a mode could still change before the request is answered.
     pub(super) fn may_span_modes(&self, range: &Range) -> bool {
-        // If the request's `min_revision` is ahead of this node, the node applies more log entries
-        // before it answers. One of them may move part of the prefix out of raft mode.
+        // Even a prefix that is all in raft mode yields `true` if `min_revision` is ahead of this
+        // node. The node then applies more log entries before it answers, and one of them may
+        // change the mode of part of the prefix.
         let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
         match self.mode_of_all(&range.prefix) {
             Ok(mode) => mode == Mode::Raft && range.min_revision > known,

@@ -38,13 +38,13 @@ pub(super) struct PeerProbeDriver {
     slow: (bool, Time),
 }
 
-/// A summary of this node's broadcast and causal state. It is only compared with the previous
-/// summary: any difference makes the node notify its peers early. `is_waiting` says whether a
-/// client's request is blocked in causal mode.
+/// A summary of this node's state in broadcast and causal mode, used only to detect changes. When
+/// it changes, the node probes its peers early, so that they learn of the change soon.
 #[derive(Debug, PartialEq, Eq)]
 struct LastHeartbeatModeState {
     broadcast: (u64, u64),
     causal: Option<(u64, bool)>,
+    /// Whether a client's request is blocked in causal mode.
     is_waiting: bool,
 }
 
@@ -124,9 +124,9 @@ impl Node {
         };
         self.with_membership(effects, |membership| membership.on_round(now));
         let prober = &mut probing.prober;
-        // Probe the leader if it has not answered a request that this node forwarded, because the
-        // link may be dead. Missing log entries would not reveal that if this node gets them
-        // through another member, as an observer can.
+        // Probe the leader if it has not answered a forwarded request, because the link to it may
+        // be dead. Arriving log entries don't prove that the link works: an observer may receive
+        // them through another member.
         if let Some(leader) = self.raft_mode.as_ref().and_then(RaftMode::awaited_leader) {
             prober.check_if_silent(now, leader);
         }
@@ -159,12 +159,11 @@ impl Node {
         }
     }
 
-    /// Sends the pending liveness probes at once, even during a disk sync. Some peers also get the
-    /// heartbeats of broadcast and causal mode; these are sent only after the sync.
-    ///
-    /// This is also where a node switches from all-to-all heartbeats to probes, once the cluster is
-    /// large enough and its version supports them.
+    /// Sends the pending liveness probes at once, even during a disk sync. The prober may also ask
+    /// for a peer to be sent this node's broadcast and causal heartbeats. Those wait for the sync.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
+        // Switch from all-to-all heartbeats to probes once the cluster is large enough, and its
+        // version supports them.
         let has_heartbeats = self.membership.deadline().is_some();
         if has_heartbeats
             && self.membership.members().len() > HEARTBEAT_MEMBERS_MAX

@@ -10,16 +10,17 @@ use crate::key::Key;
 /// version would cost each write two more tree searches.
 const VERSIONS_APART: u64 = 8;
 
-/// How many of a revision's changes are searched linearly when looking for one key's change. The
-/// rest of a larger revision is binary-searched. The number matches etcd's limit of 128 operations
-/// in a transaction.
+/// How many changes of one revision a lookup by key scans one by one, before it tries a binary
+/// search.
+///
+/// The scan finds these first changes in any key order, so they need no index entry to be found.
+/// The number matches etcd's limit of 128 operations in a transaction.
 pub(super) const SEARCHED_MAX: u8 = 128;
 
 /// A sparse index of the change history, for finding the revisions at which a key changed.
 ///
-/// The map's key is `(key, revision)`. A large revision may consist of several batches of changes,
-/// each sorted by key. The map's value says which batch holds the change
-/// ([`HistoryChangeLocation::run`]).
+/// It maps `(key, revision)` to the number of a *run*: a stretch of that revision's changes whose
+/// keys ascend. Knowing the run lets a lookup find the change by binary search.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HistoryKeyIndex(OrdMap<(Key, u64), u32>);
 
@@ -31,8 +32,8 @@ pub(super) struct HistoryChangeLocation {
     /// example, a revision that changes the keys `a, c, b, d` has run 0 (`a, c`) and run 1
     /// (`b, d`). Only a transaction can have several runs, at most one for each of its steps.
     pub(super) run: u32,
-    /// How many changes of the same revision come before this one, capped at 255. It may be an
-    /// overestimate.
+    /// How many changes of the same revision came before this one when it was recorded, capped
+    /// at 255. The count is not lowered if one of those changes is removed later.
     rank: u8,
     is_indexed: bool,
 }
@@ -56,28 +57,29 @@ impl HistoryKeyIndex {
         (indexed_key == key).then_some(*revision)
     }
 
-    /// Returns which key-sorted batch (*run*) of the changes at `revision` holds the change of
-    /// `key`. A lookup then binary-searches that batch.
+    /// Returns the number of the run that holds the change of `key` at `revision`. A *run* is a
+    /// stretch of a revision's changes whose keys ascend, so it can be binary-searched.
     ///
-    /// Returns 0 if the change is not indexed. That can be wrong only for the first
-    /// [`SEARCHED_MAX`] changes of a revision, which a lookup searches linearly anyway.
+    /// Returns 0 for a change that is not indexed. Such a change is either in run 0, or among the
+    /// revision's first [`SEARCHED_MAX`] changes, which the caller scans first.
     pub(super) fn run_of(&self, key: &Key, revision: u64) -> u32 {
         self.0.get(&(key.clone(), revision)).copied().unwrap_or(0)
     }
 }
 
 impl HistoryChangeLocation {
-    /// Returns the location of the next change in the same revision. Pass `begins_run` as `true` if
-    /// that change's key sorts before this one's, so that it starts a new key-sorted batch (`run`).
+    /// Returns the location of the next change in the same revision. Set `begins_run` if the next
+    /// change's key sorts before this change's key.
     pub(super) fn next(self, begins_run: bool) -> Self {
         let run = self.run + u32::from(begins_run);
         Self { run, rank: self.rank.saturating_add(1), is_indexed: false }
     }
 
-    /// Whether this change must be indexed, because a lookup by key would miss it otherwise.
+    /// Whether a lookup by key would miss this change unless it is indexed.
     ///
-    /// A revision's changes form key-sorted batches, numbered by `run`. Without an index entry, a
-    /// lookup searches only the revision's first [`SEARCHED_MAX`] changes, and batch 0.
+    /// Without the index, a lookup tries two things. It scans the first [`SEARCHED_MAX`] changes of
+    /// the revision. Then it binary-searches the revision's first stretch of ascending keys (`run`
+    /// 0).
     pub(super) fn is_hard_to_find(self) -> bool {
         self.run > 0 && self.rank >= SEARCHED_MAX
     }

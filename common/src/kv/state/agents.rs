@@ -72,9 +72,9 @@ impl State {
         };
         let leases = self.leases.iter().filter(|(_, lease)| is_held(lease));
         let leases = leases.filter_map(|(id, lease)| Some((id, agent_of(lease.owner.as_ref()?)?)));
-        // Extend only the leases of agents that the restored backup lists; the other agents had
-        // been revoked. Exception: backups from earlier releases list no agents, so an empty list
-        // excludes no lease.
+        // The backup lists the agents that were enrolled. An agent that it omits had been revoked,
+        // so don't extend that agent's leases. Backups from earlier releases have no such list;
+        // then extend the leases of all agents.
         let names_none = self.agents.awaited_count() == 0;
         let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;
@@ -87,9 +87,11 @@ impl State {
         count
     }
 
-    /// Cuts the leases of the agent `name`'s services back to their normal TTL. A restore had
-    /// extended these leases to give the agent time to enrol again. Call this once the agent has
-    /// enrolled, or was revoked.
+    /// Ends the grace period for the services that were registered through the agent `name`.
+    ///
+    /// After a restore, the leases of these services are extended to give the agent time to enrol
+    /// again. This cuts them back to their normal TTL. Call it once the agent has enrolled or been
+    /// revoked.
     fn release_services(&mut self, name: &NodeName) {
         for id in Arc::make_mut(&mut self.agents).stop_awaiting(name) {
             if self

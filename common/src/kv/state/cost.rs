@@ -129,8 +129,8 @@ impl State {
         2 * WRITE_COST + lease.keys.len() as u64 * (WRITE_COST + mean_bytes / BYTES_PER_LOOK)
     }
 
-    /// Estimates the cost of compacting history, as the number of changes made at the revision to
-    /// compact to. A compaction examines each of those changes.
+    /// Estimates the cost of a compaction. A compaction examines every change at its target
+    /// revision, so the cost is the number of those changes.
     fn cost_of_compaction(&self, compact: Compact) -> u64 {
         let floor = match compact {
             Compact::To(floor) => floor,

@@ -76,11 +76,11 @@ impl State {
         self.leases.unlogged(lease).filter(|_| may_renew)
     }
 
-    /// Renews a lease through a Raft log entry. `becomes_unlogged` decides whether its later
-    /// renewals bypass the log (`true`) or are logged (`false`), whichever kind it was before.
+    /// Renews a lease by applying a Raft entry.
     ///
-    /// Earlier releases behave like `false` when they renew a lease that they restored from a
-    /// backup.
+    /// If `becomes_unlogged` is true, later renewals of the lease need no Raft entry. If it is
+    /// false, the lease becomes an ordinary one, and each renewal needs an entry. An earlier
+    /// release that restores the lease from a backup also makes it ordinary at its next renewal.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,

@@ -34,16 +34,16 @@ pub enum Part {
     Rule(String, Rule),
     Lease(lease::Row),
     Key(Key, Item),
-    /// A change in history.
+    /// One past write or deletion of a key, from the stored history.
     Change(Kept),
-    /// A claim to a lock, or a valid fencing token.
+    /// One row of the lock table.
     Lock(lock::Row),
     /// An idempotency key, and the command that was executed with it.
     Once(OnceId, once::Done),
-    /// A client's session, or one of its writes.
+    /// One row of the session table, which detects clients' retries.
     Session(session::Row),
-    /// The most recent request to change a prefix's replication mode, among those that need every
-    /// member to confirm that the prefix is empty.
+    /// The latest request to change a prefix's replication mode that needed all members' consent. A
+    /// member consents by confirming that it stores none of the affected keys.
     ModeChange(ModeChange),
     Invitation(Invitation),
     Access(AccessRule),

@@ -17,7 +17,8 @@ use crate::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 /// value, so any item fits on a page.
 const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
 
-/// All rows of a scan that is not sorted by key, cached so that its later pages need no sorting.
+/// Caches the result of a scan that is ordered by something other than the key. Without the cache,
+/// the rows would have to be sorted again for each page.
 #[derive(Debug)]
 pub(crate) struct CachedSortedScan {
     /// The scan request whose result is cached here. Its per-page fields, such as `after` and
@@ -142,9 +143,9 @@ impl State {
     pub(crate) fn check_kept(&self, revision: u64) -> Result<(), Refused> {
         let floor = self.history.floor();
         if revision < floor {
-            // The error names the oldest readable revision, and clients retry there. If a restore
-            // has skipped the compaction revision itself, name the first revision after that jump
-            // instead.
+            // Clients retry at the revision that the error names, so it must be readable. That is
+            // normally `floor`. But a restore skips many revisions, and `floor` may be one of them.
+            // Then name the first revision after the skipped ones.
             let floor = self.history.end_of_gap(floor, self.revision).unwrap_or(floor);
             return Err(Refused::Compacted { floor });
         }

@@ -29,8 +29,8 @@ use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 use crate::ops::watching::EventKind;
 use crate::value::Value;
 
-/// A transaction may examine this many times as many keys as the store has, or `LOOKS_MIN` keys if
-/// that is more. The limit exists because all later writes wait while a transaction runs.
+/// Limits how many keys a transaction may examine, because all later writes wait while it runs. The
+/// limit is the store's number of keys times this factor, but at least `LOOKS_MIN`.
 const LOOKS_PER_KEY: u64 = 4;
 
 /// A transaction may always examine this many keys, however small the store is.
@@ -203,7 +203,9 @@ impl State {
         span.key().map_or(Ok(()), |key| self.check_raft(key.as_str()))
     }
 
-    /// Appends the steps of `branch` to `path`, choosing the branch of each nested transaction.
+    /// Flattens the steps in `branch`, and appends them to `path`, the list of steps to execute.
+    /// For a nested transaction, this evaluates its conditions, and appends only the steps that
+    /// they select.
     fn append_branch<'a>(
         &self,
         branch: &'a [Step],
@@ -325,9 +327,11 @@ impl State {
         wants_previous.then(|| self.read_for_step(&Scan::new(span()), run)).transpose()
     }
 
-    /// Performs a read within a transaction, before the current step writes anything. If the rows
-    /// don't all fit into the reply, the result includes a revision at which the client can fetch
-    /// the rest.
+    /// Reads a range of keys for one operation of a transaction, before that operation writes
+    /// anything.
+    ///
+    /// If the rows don't all fit into the reply, the result names a revision at which the client
+    /// can fetch the rest.
     fn read_for_step(
         &self,
         scan: &Scan,
@@ -354,9 +358,11 @@ fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a
     })
 }
 
-/// Whether `step` can still fail once its transaction is executing. Puts are validated beforehand,
-/// but only those that need neither a lease nor the key's old item are safe. For example, an
-/// earlier step may delete a key with a TTL, and so end the lease that a put names.
+/// Whether `step` can fail after earlier steps of its transaction have run. Only a put that needs
+/// neither a lease nor the key's old item is sure to succeed.
+///
+/// Checking a put's lease in advance is not enough. A put with a TTL creates a lease that ends when
+/// its key is deleted. An earlier step may delete that key.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()

@@ -101,12 +101,12 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // The first access rule locks out other local users, and removing the last makes them all
-        // administrators. So both need a confirmation.
+        // Adding the first access rule locks out other local users. Removing the last rule makes
+        // them all administrators. So the operator must confirm both.
         //
-        // Rules for agents' roles need none: the node that accepts such a request marks it as
-        // confirmed. Exempting them here instead would change the outcomes of log entries from
-        // earlier releases, which know no roles.
+        // The operator need not confirm a rule for an agent's role. The node that receives such a
+        // request sets the confirmation flag itself. The exemption can't be made here: log entries
+        // from earlier releases, which know no roles, would replay with different outcomes.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
         match (is_first, is_last) {

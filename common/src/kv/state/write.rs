@@ -44,9 +44,9 @@ impl State {
         for PlainPut { key, lease, .. } in &many.puts {
             self.check_raft(key.as_str())?;
             let lease = lease.map(|id| self.leases.get(id).ok_or(Refused::NoLease)).transpose()?;
-            // A lease that was created by a put with a TTL ends when its key is overwritten. An
-            // earlier put in this batch may do just that, and make this put fail halfway through
-            // the batch. So prepare for a rollback.
+            // Prepare for a rollback if the lease may end in the middle of the batch. A lease that
+            // a put with a TTL created ends when its key is overwritten. If an earlier put in this
+            // batch overwrites that key, this put fails because its lease is gone.
             may_undo |= lease.is_some_and(|lease| lease.is_own);
         }
         let before = may_undo.then(|| Box::new(self.clone()));

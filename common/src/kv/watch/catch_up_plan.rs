@@ -26,8 +26,11 @@ pub(super) struct HistoryPosition {
 /// selects all changes.
 #[derive(Debug, Default)]
 pub(super) struct WatchCatchUpPlan {
-    /// The positions in history of all changes to the watched keys before the revision `end`, in
-    /// order. The lagging watch jumps from one to the next. From `end` on, it scans every change.
+    /// The changes that a watch must read to catch up, as ascending positions in history. The watch
+    /// skips the changes in between, which concern other keys.
+    ///
+    /// The list covers only the revisions before `end`. From `end` on, the watch scans every
+    /// change.
     stops: Vec<HistoryPosition>,
     end: u64,
 }

@@ -54,8 +54,7 @@ type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FanOutRevisionStart {
     pub(super) revision: u64,
-    /// The offset of this revision's first change in the batch that the [`WatchFanOut`] is sending
-    /// to watches.
+    /// How many changes of the batch come before the first change of `revision`.
     pub(super) passed: usize,
 }
 
@@ -65,9 +64,9 @@ pub(super) struct FanOutRevisionStart {
 pub(super) struct WatchFanOut<'a, T> {
     groups: &'a WatchGroups,
     send: T,
-    /// `begun` is the revision whose changes are being buffered for the watches, with the offset of
-    /// its first change. `taken` counts the changes that were passed in so far.
+    /// The revision whose changes are being buffered, and where it begins in the batch.
     begun: FanOutRevisionStart,
+    /// How many changes of the batch have been processed so far.
     taken: usize,
     /// The groups of watches that get changes of the current revision.
     affected: Vec<WatchGroupKey<'a>>,
@@ -80,7 +79,8 @@ struct WatchGroupBatch<'a> {
     /// The next message for this group of watches. It collects the events of one revision, and is
     /// sent when that revision is complete.
     piece: Piece,
-    /// How many events this group of watches was sent for earlier revisions; `bytes` is their size.
+    /// How many events this group of watches has been sent so far from the current batch of
+    /// changes. `bytes` is their total size.
     events: usize,
     bytes: usize,
     /// Set once this group of watches has hit its output limit: the first revision that was

@@ -54,9 +54,10 @@ impl Watches {
         self.catching_up.insert(request);
     }
 
-    /// Returns the connections for which the node must learn when the client has read its pending
-    /// output. Each has a watch that is lagging, or that has sent a lot of output that may be
-    /// unread.
+    /// Returns the connections whose watches are waiting for the client to read. The node must be
+    /// notified once such a client has read its pending output.
+    ///
+    /// A watch waits if it is lagging, or if it has sent much output that may still be unread.
     pub fn catching_up(&self) -> BTreeSet<u64> {
         let lagging = self.unsent.values().flat_map(UnsentWatchKeyQueue::lagging_watches);
         let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lagging);
@@ -83,9 +84,9 @@ impl Watches {
     /// Sends the next changes to the lagging watches of `connection`. Returns the watches that
     /// can't continue, because their next revision is compacted.
     ///
-    /// Unlike [`Self::catch_up`], this can read from older copies of the history.
-    /// `source(revision)` returns a copy that contains `revision`, but may lack the newest changes.
-    /// It may also return the matching state, which allows lookups by key instead of a scan.
+    /// `source(revision)` supplies the history from which to read `revision`. That may be an older
+    /// copy, which lacks the newest changes. If `source` also supplies the `State` that owns this
+    /// history, changes can be looked up by key instead of scanned.
     pub(crate) fn catch_up_from<'a>(
         &mut self,
         connection: u64,

@@ -92,8 +92,8 @@ enum WatchBacklog {
     /// that was sent (`None` at the start), and the position in the [`UnsentWatchKeyQueue`] from
     /// which it gets changed keys afterwards.
     State(Option<Key>, u64),
-    /// The watch has missed changes. It still needs every key from this position on in the queue of
-    /// changed keys, [`UnsentWatchKeyQueue`].
+    /// The watch has missed changes, whose keys wait in the [`UnsentWatchKeyQueue`]. The number is
+    /// the queue position of the first key that the watch still needs.
     Noted(u64),
 }
 

@@ -66,8 +66,8 @@ impl<D: Disk> Storage<D> {
         Ok((storage, found, warnings))
     }
 
-    /// Like [`Self::open`], but checks the log's records without keeping them in memory. Together
-    /// they may be as large as the whole state.
+    /// Like [`Self::open`], but discards each log record after checking it. This saves memory,
+    /// because the log may be as large as the whole state.
     ///
     /// # Errors
     ///
@@ -219,8 +219,9 @@ impl<D: Disk> Storage<D> {
         let mut each = |payload: &[u8]| {
             let mut commit: WalFrameRecords = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
-            // A log frame without Raft changes repeats the current term and vote, so that older
-            // frames can be deleted. Drop such a repetition, because there is nothing to replay.
+            // Skip a Raft record that only repeats the current term and vote, because it has
+            // nothing to replay. Such repeats are written so that the term and vote survive when
+            // older parts of the log are deleted.
             commit.raft.take_if(|record| vote.as_ref() == Some(record));
             if let Some(record) = &commit.raft {
                 vote = Some(record.without_tail());
