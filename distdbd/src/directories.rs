@@ -154,8 +154,8 @@ impl SocketDir {
             .try_for_each(check_owner)
         {
             // A directory belongs to another user. If this check runs as root, only warn, because
-            // the daemon may run as that other user. A packaged daemon does, and only root can read
-            // its settings to check them.
+            // the daemon itself may run as that user. This is normal for a packaged daemon: it has
+            // its own user, but the check needs root to read the settings.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }
@@ -263,8 +263,10 @@ pub(crate) fn give_to_owner(file: &File, directory: &Path) {
     }
 }
 
-/// The pause before retrying once to lock a directory. The lock may be held only briefly: a new
-/// node locks the neighbouring data directories to see whether their daemons are running.
+/// The pause before the second and last attempt to lock a directory.
+///
+/// The first attempt can fail even if no daemon uses the directory. A new node briefly locks the
+/// neighbouring data directories, to see whether their daemons are running.
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Creates a directory if it does not exist, and locks it until the returned file is closed.

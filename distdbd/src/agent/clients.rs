@@ -23,8 +23,9 @@ use crate::control::request_buffer::first_message;
 use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 
-/// The maximum number of clients of an agent. By default, a member accepts no more from one agent.
-/// Each local user may take a quarter.
+/// The maximum number of client connections to one agent. Each local user may open a quarter of
+/// them. A higher limit would not help: by default, a member accepts at most this many clients from
+/// one agent.
 const CONNECTIONS_MAX: usize = 2_048;
 
 /// For this long after the link to a member has ended, requests wait for a new link before they
@@ -75,7 +76,8 @@ impl AgentClientListener {
     }
 }
 
-/// Hands `client` to the link as soon as there is one. Until then, answers its requests locally.
+/// Waits until the agent is connected to a member, and then hands `client` over to be relayed
+/// there. Meanwhile, the agent answers the client's requests itself.
 async fn serve(
     mut client: ClientAwaitingUplink,
     states: watch::Receiver<UplinkState>,

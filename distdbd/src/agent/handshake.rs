@@ -37,8 +37,11 @@ pub(super) const OTHER_CLUSTER: &str =
 pub(super) const NAME_TAKEN: &str =
     "another agent has this name, and is replaced only after it has been away for --replace-after";
 
-/// The error text for a formerly enrolled agent that reconnects after another agent has taken over
-/// its name.
+/// The error text for a returning agent whose name now belongs to another agent.
+///
+/// It tells the operator when the name becomes available again. If both agents have the same role,
+/// the other must have been away for `--replace-after`. If their roles differ, the other's
+/// enrolment must have expired.
 pub(super) const NAME_LOST: &str = "this agent was replaced or has expired, and another one has \
     its name; it returns once that one has been away for --replace-after, or with another role, \
     has expired";
@@ -50,14 +53,17 @@ pub(crate) struct AgentHello {
     /// If the agent is enrolled: its cluster, and the index of the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
-    /// Proof that the agent has its `--join` token, sent instead of `claim` if that token is
-    /// already marked as used. Unlike `claim`, it can't enrol a new or revoked agent. It only lets
-    /// an expired or replaced agent enrol again with the same key.
+    /// Proof that the agent has its `--join` token, if it has used that token before. For an unused
+    /// token, the proof is in `claim` instead.
+    ///
+    /// A used token lets an expired or replaced agent enrol again with the same key. It can't enrol
+    /// a new or revoked agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
-    /// The agent's number of clients, if it wants to move here from another member. This member
-    /// then checks that it can accept them all. `None` if the agent has no link.
+    /// How many clients the agent would bring along from the member that it is connected to now.
+    /// The receiving member checks that it can accept them all. `None` if the agent is not
+    /// connected to any member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clients: Option<usize>,
 }

@@ -41,7 +41,8 @@ pub(super) struct ClientAwaitingUplink {
 pub(super) struct UplinkState {
     pub(super) name: NodeName,
     cluster: Option<ClusterId>,
-    /// While there is a link: the member's name, and the channel that hands clients to the link.
+    /// The member that this agent is connected to, or `None` if there is none. The pair has the
+    /// member's name, and a channel for clients whose connections are to be relayed to it.
     pub(super) link: Option<(NodeName, mpsc::Sender<ClientAwaitingUplink>)>,
     /// When the last link ended, or when the agent started if it has had no link yet.
     pub(super) since: Instant,

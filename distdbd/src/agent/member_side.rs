@@ -62,28 +62,33 @@ pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
     /// The timestamp of the last applied Raft entry. Use it, not `now`, to decide that an agent's
-    /// enrolment has expired. `now` is an estimate, which can run ahead of the log's clock if the
-    /// leader stalls on entries that this node lacks.
+    /// enrolment has expired.
+    ///
+    /// `now` adds an estimate of the time since that entry. But the log's clock stops while the
+    /// leader is stalled. A node that lacks the latest entries may miss that, and expire an agent
+    /// too early.
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
     version: u32,
     /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
-    /// When this node was last ready and in contact with a leader. If the leader is lost, the node
-    /// keeps its agents for up to two election timeouts from this time.
+    /// When this node was last ready and in contact with a leader. After losing the leader, it
+    /// tells agents to stay connected for up to two election timeouts from this time.
     fresh_at: Option<Time>,
-    /// Whether agents should stay connected to this node: it is up to date, or has only just lost
-    /// its leader. The second case keeps all agents from reconnecting during an election. Their
-    /// handshakes would delay the election, and the lease renewals after it.
+    /// Whether agents should stay connected to this node. True while the node is up to date, and
+    /// for a short time after it loses its leader.
+    ///
+    /// Without that grace time, all agents would reconnect during an election. Their handshakes
+    /// would delay the election, and the lease renewals after it.
     keeps_agents: bool,
     is_leaving: bool,
     turned_away: TurnedAwayAgents,
 }
 
 impl AgentRegistry {
-    /// Lists the agents that this member has recently refused, for `distdbctl explain`. This
-    /// includes temporary refusals, where another agent has the same name.
+    /// Lists the agents that this member has recently refused, for `distdbctl explain`. The list
+    /// includes agents that are only waiting for another agent's name to become free.
     pub(crate) fn turned_away(&self) -> Vec<Fact> {
         self.turned_away.facts(|name, key| self.agents.get(name, key, self.now).is_some())
     }
@@ -246,10 +251,11 @@ impl MemberSideAgentServer {
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                // Find the invitation (the cluster's record of a token) that allows this agent to
-                // enrol. A new token (`claim`) needs only a valid proof. An already used token
-                // (`used_claim`) works only for an expired or replaced agent, so that a revoked
-                // agent can't come back with it.
+                // Find the invitation that lets this agent enrol, from the token that the agent has
+                // presented. For an unused token (`claim`), proof of having it is enough.
+                //
+                // A used token (`used_claim`) counts only if the agent has expired or was replaced.
+                // Otherwise a revoked agent could come back with its old token.
                 let proven =
                     |claim: &AgentTokenClaim| self.prove(claim, binding).map(|_| claim.invitation);
                 let returns_with = |shown| agents.invitation_for_return(request, shown, now);
@@ -288,9 +294,9 @@ impl MemberSideAgentServer {
         let AgentEnrolRequest { name, key, invitation, .. } = request;
         let (reason, is_final) = match verdict {
             AgentVerdict::AwaitsName { is_returning } => {
-                // Another agent has this name. If it has the same role, propose to replace it. That
-                // succeeds only once it has been absent for long enough, so don't wait: refuse
-                // temporarily, and let the new agent retry.
+                // Another agent has this name. If both have the same role, propose to replace the
+                // old agent. That succeeds only once the old agent has been absent for long enough.
+                // So refuse the new agent for now, and let it retry.
                 if registry.agents.replaceable(request, registry.now).is_some() {
                     self.propose(request.clone());
                 }
@@ -329,8 +335,8 @@ impl MemberSideAgentServer {
 
     /// Proposes a Raft entry that extends the agent's enrolment, unless the last renewal is recent.
     ///
-    /// The cluster keeps two secrets that it shares with the agent. A renewal makes `secret` the
-    /// newest, and drops the oldest. To keep both valid, pass the oldest as `secret`.
+    /// The cluster shares two secrets with the agent, and a renewal replaces the older one with
+    /// `secret`. So passing the older secret itself leaves both valid.
     fn renew(
         &self,
         known: &AgentEnrolment,
@@ -386,12 +392,13 @@ impl MemberSideAgentServer {
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // Renew the agent's enrolment, so that it does not expire. A renewal normally replaces
-            // the older of the two secrets that the cluster shares with the agent. Do that only if
-            // the agent has confirmed the newer one, or it could be left without a valid secret.
+            // Renew the agent's enrolment, so that it does not expire. A renewal also replaces the
+            // older of the two secrets that the cluster shares with the agent.
             //
-            // If this member is out of date, it sends the agent no secret to confirm. It then
-            // renews without changing the secrets.
+            // If the agent has confirmed the newer secret, the older one can safely give way to a
+            // random one. Before that, the agent may have only the older one, so wait. But an
+            // out-of-date member sends no secret, and would wait in vain. It renews with the older
+            // secret, which leaves both valid.
             if confirmed_secret == Some(roster.1) {
                 self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
             } else if !is_fresh {
@@ -407,8 +414,8 @@ const NOT_FINALIZED: &str = "another agent has this name; to replace it, run dis
 const TOKEN_IS_FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";
 
-/// Serves the clients that an agent relays. Returns when the agent confirms that it has received a
-/// shared secret, and returns that secret.
+/// Serves the clients that an agent relays. If the agent acknowledges a shared secret, this returns
+/// the secret. The caller records it, and calls this function again to continue serving.
 ///
 /// Sets `is_full` if a client is refused because the agent's role has reached its connection limit
 /// on this member.

@@ -30,7 +30,8 @@ pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// addresses.
 const FRAME_BYTES_MAX: usize = 128 * 1024;
 
-/// The maximum number of stream messages that are queued for the link, and sent in one write.
+/// The capacity of the queue of client traffic that waits to be sent between an agent and a member,
+/// in messages. One write to the socket takes up to a full queue.
 const QUEUED_MESSAGES_MAX: usize = 16;
 
 /// The link between an agent and a member is closed if more than this many bytes wait to be sent:
@@ -52,7 +53,8 @@ pub(super) enum TunnelMessage {
 pub(crate) enum TunnelControl {
     /// From the agent: a client with the user id `uid` has connected, and uses the id `stream`.
     Open { stream: u64, uid: u32 },
-    /// From the member: a heartbeat. If `is_fresh` is false, the agent looks for a better member.
+    /// From the member: a heartbeat. `is_fresh` is false if the member is out of date, or can't
+    /// accept more of the agent's clients. The agent then looks for a better member.
     Beat { is_fresh: bool },
     /// From the member, while it is up to date: the list of all members, and a secret for the agent
     /// to store. Members prove their identity with that secret if the agent doesn't know their

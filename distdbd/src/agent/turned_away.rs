@@ -9,7 +9,8 @@ use common::identity::{NodeName, PublicKey};
 use common::ops::cluster::Fact;
 use tokio::time::Instant;
 
-/// How often a permanently refused agent contacts the members again, to show that it still runs.
+/// How often a permanently refused agent contacts the members again. `distdbctl explain` lists only
+/// recent refusals, so this keeps the agent visible to the operator.
 pub(super) const REMINDER_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long `distdbctl explain` lists a permanently refused agent after its last attempt to

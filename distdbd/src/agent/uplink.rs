@@ -39,8 +39,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The longest pause between an agent's searches for a better member, while its current one is out
-/// of date or full. It is long because the cluster may have no leader. Frequent handshakes from
-/// agents would then slow down the voters' attempts to reconnect.
+/// of date or full.
+///
+/// If the cluster has no leader, all agents search at once. With a short pause, their handshakes
+/// would slow down the voters' attempts to reconnect.
 const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The pause before trying again to save the enrolment after a disk error.
@@ -105,12 +107,11 @@ impl AgentUplink {
         }
     }
 
-    /// Keeps contacting all members after the cluster has refused this agent permanently, so that
-    /// `distdbctl explain` on each of them lists the agent. Returns a link once a new token has
-    /// enrolled the agent again.
+    /// Keeps contacting all members after the cluster has refused this agent permanently. This
+    /// makes `distdbctl explain` list the agent on each member.
     ///
-    /// If a member still accepts the old enrolment, it has not learned of the revocation yet, so it
-    /// is ignored.
+    /// Returns a link once a new token has enrolled the agent again. A member that has not learned
+    /// of the revocation yet may still accept the old enrolment. Such a link is dropped.
     async fn remind_members(&mut self) -> AgentToMemberLink {
         let known = self.credentials.enrolled.clone().expect("a new agent exits instead");
         let refused = (known.cluster, known.index);
@@ -149,8 +150,8 @@ impl AgentUplink {
         }
     }
 
-    /// Uses a link until it fails or the agent leaves it. Returns the result of the search for the
-    /// next link.
+    /// Relays clients over `link` until it fails or the agent leaves that member. Returns a new
+    /// link to a member, or the error for each address if none could be made.
     async fn use_link(
         &mut self,
         link: AgentToMemberLink,

@@ -37,9 +37,11 @@ use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 /// The pause between two rounds of checking that peers can reach this node's advertised address.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// While a peer can't reach this node, each check of its advertised address involves all members.
-/// To limit that load, the pause between checks is then at least this time per member. A single
-/// member that can dial nobody puts all other nodes into this state.
+/// Slows down the checks of this node's advertised address while a peer can't reach it. The pause
+/// between checks is then at least this time multiplied by the number of members.
+///
+/// This limits the load, because each such check involves all members. One member that can dial
+/// nobody makes all the others run these checks.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(100);
 
 /// How often the host names in `--join` are resolved again. This node prefers to advertise the
@@ -104,9 +106,9 @@ impl AddressMonitor {
             let unchecked = |state| detected.filter(|_| state == AddressState::Unchecked);
             shared.addresses.set_unchecked(unchecked(state).map(|address| address.ip()));
             if self.detection.is_some() || members > 0 {
-                // Without a link to a member, ask the `--join` hosts to test this node's address,
-                // so resolve their names. Stop resolving as soon as a member connects, because that
-                // member can run the test instead.
+                // Another node must dial this one to test its address. If no member is connected,
+                // the `--join` hosts are asked to, so resolve their names. Once a member connects,
+                // they are no longer needed.
                 let seeds = tokio::select! {
                     biased;
                     _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),

@@ -35,12 +35,16 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// once if it dials this node.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// After this many requests in a row to dial back, which a member has accepted without opening a
-/// link, this node concludes that the member can't reach it.
+/// Detects a member that can't reach this node. This node may ask a member to open the link from
+/// its side. If the member agrees this many times in a row, but no link appears, the member
+/// presumably can't get through.
 const ANSWERS_WITHOUT_LINK_MAX: u32 = 3;
 
-/// The minimum pause before dialling a member again after a successful handshake. The link may not
-/// be up yet, for example if the handshake only asked that member to dial back.
+/// How long to wait for a link after a successful handshake with a member, before dialling it
+/// again.
+///
+/// A handshake does not always create the link. It may only ask the member to open the link from
+/// its side, which takes a moment.
 const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 
 /// In a large cluster, nodes dial less often: each member beyond this number adds
@@ -56,8 +60,11 @@ const EAGER_ATTEMPTS: u32 = 10;
 /// number of absent members. So these retries total about ten per second, however many are absent.
 const PAUSE_PER_ABSENT_MEMBER: Duration = Duration::from_millis(100);
 
-/// The pause between attempts to dial a `--join` address while there is a leader and all voters are
-/// connected. Finding the missing non-voters is not urgent.
+/// The pause between attempts to dial a `--join` address, while there is a leader and all voters
+/// are connected.
+///
+/// A member dials these addresses to find members that are missing. If only non-voters are missing,
+/// that is not urgent.
 const SEED_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -72,9 +79,11 @@ struct DialState {
     /// The number of consecutive handshakes that succeeded without resulting in a link.
     answers_without_link: u32,
     was_linked: bool,
-    /// The longer pause between attempts for a peer that is not urgently needed, such as a
-    /// non-voter, and the number of attempts so far. The pause applies only after
-    /// [`EAGER_ATTEMPTS`] attempts. `None` for a peer that is always dialled at the normal rate.
+    /// Slows down the dialling of a peer that is not urgently needed, such as a non-voter. `None`
+    /// for all other peers.
+    ///
+    /// The pair is `(minimum pause between attempts, attempts so far)`. The first
+    /// [`EAGER_ATTEMPTS`] attempts are exempt from the pause.
     slow_retry: Option<(Duration, u32)>,
     /// The error of the latest attempt, or an empty string. A repeated error is not logged again.
     last_error: String,
@@ -217,11 +226,12 @@ impl PeerDialler {
         self.update_slow_retries();
     }
 
-    /// Decides which peers are dialled at a slower rate. Without a leader, none are. With a leader:
+    /// Decides which peers are dialled at a slower rate. While there is no leader, all are dialled
+    /// at the normal rate.
     ///
-    /// - non-voters are, but the leader keeps the normal rate for those that it has never been
-    ///   connected to;
-    /// - `--join` addresses are, as long as all voters are connected.
+    /// With a leader, non-voters are dialled slowly. So are the `--join` addresses, if all voters
+    /// are connected. As an exception, the leader never slows down for a member that it has not yet
+    /// been connected to.
     fn update_slow_retries(&mut self) {
         let view = self.shared.view.borrow();
         self.shared.link_errors.retain(|node| view.members.contains_key(node));

@@ -21,10 +21,11 @@ use crate::peers::handshake::HandshakeError;
 /// all its time on handshakes that never finish.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How many times the task for an agent's handshake yields before it starts. Each yield lets the
-/// accept loop take one more connection from the kernel's backlog. So waiting agents queue in this
-/// process, where members can overtake them, and not in the backlog, where members would wait
-/// behind them.
+/// How many times an agent's handshake yields to the accept loop before it starts. Each yield lets
+/// that loop accept one more connection.
+///
+/// This keeps the kernel's backlog short when many agents connect at once. In the backlog, a member
+/// would have to wait behind all those agents. Once accepted, it can overtake them.
 const ACCEPTS_PER_AGENT: usize = 4;
 
 /// Waits until an agent's handshake may begin, or fails after [`WAIT_MAX`]. Refusing an agent at

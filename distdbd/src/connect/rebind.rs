@@ -28,20 +28,21 @@ pub(crate) struct PeerPortRebinder {
 }
 
 impl PeerPortRebinder {
-    /// Returns `None` if `listen` is a fixed IP address, loopback or a wildcard, so that the
-    /// listener never has to move.
+    /// Creates a rebinder, which moves the peer listener when the host name in `listen` resolves to
+    /// a new address. Returns `None` if `listen` can't change: it is an IP address, loopback or a
+    /// wildcard.
     pub(crate) fn new(listen: &str, bound: SocketAddr, file: PathBuf) -> Option<Self> {
-        // An IP address, loopback or a wildcard never needs rebinding. A link-local address with an
-        // interface name, such as `[fe80::1%eth0]`, may: its interface gets a new index if it is
-        // recreated. It fails to parse here, so it does not count as fixed.
+        // An address with an interface name, such as `[fe80::1%eth0]`, fails to parse, and so does
+        // not count as fixed. That is intended. If the interface is recreated, it gets a new index,
+        // and the port must be bound again.
         let is_fixed = listen.parse::<SocketAddr>().is_ok()
             || address::is_loopback(listen)
             || bound.ip().to_canonical().is_unspecified();
         (!is_fixed).then(|| Self { name: address::advertised(listen, bound), bound, file })
     }
 
-    /// Watches the host name until the process ends, and sends each replacement listener to
-    /// `listeners`.
+    /// Resolves the `--listen` host name periodically, until the process ends. When the name's
+    /// address changes, binds a new listener there, and sends it to `listeners`.
     pub(super) async fn run(
         mut self,
         mut views: watch::Receiver<PeerLinkClusterView>,
@@ -106,13 +107,15 @@ impl PeerPortRebinder {
     }
 }
 
-/// Whether another node may be trying to connect to this one: a member is disconnected, this node
-/// has not joined yet, or its view of the cluster has changed. If not, and the machine still has
-/// the bound address, the caller skips its DNS look-up. So an idle, healthy node makes none.
+/// Whether another node may be trying to connect to this one. That is assumed if a member is
+/// disconnected, if this node has not joined yet, or if the cluster view has changed.
+///
+/// This lets an idle, healthy node skip the DNS look-ups that keep its listener on the right
+/// address.
 fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
-    // Any change of the cluster view counts. It may be a new invitation, and the invited node is
-    // then about to dial this one.
+    // A changed view may mean that a new node was just invited to the cluster. That node is about
+    // to dial this one.
     view.has_changed()
         || view.hello.cluster.is_none()
         || view.members.values().any(|member| member.linked_at.is_none())

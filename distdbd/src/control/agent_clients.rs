@@ -53,7 +53,8 @@ impl ConnectedAgent {
         Arc::new(User { actor, names: vec![role], is_privileged: false })
     }
 
-    /// Rewrites an answer that describes this node, such as `status`, so that it describes the
+    /// Adapts this member's answer for a client that is connected through an agent. To the client,
+    /// the agent is the local node. So an answer such as `status` is rewritten to describe the
     /// agent.
     pub(super) fn adapt(&self, answer: &mut Answer) {
         match answer {

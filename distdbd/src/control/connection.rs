@@ -106,8 +106,8 @@ enum ReadLoopAction {
     Finish,
     /// Stop reading, send the remaining answers, and close the connection.
     Close,
-    /// Close the connection: it is taking too long over a large request, and other clients are
-    /// waiting to send theirs.
+    /// Close the connection, because the client is too slow in sending a large request. Only a few
+    /// large requests can be received at once, and other clients are waiting for their turn.
     RefuseSlowRequest,
     /// The client has disconnected.
     Leave,
@@ -164,9 +164,12 @@ impl RequestReader {
         let RequestBuffer { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
-            // A request without an id must be answered before the next request is handled. Wait for
-            // that here, when more input has arrived, and not right after the request. By now the
-            // answer has usually been written, which saves this task a wake-up.
+            // Before handling the next request, wait until any earlier request without an id has
+            // been answered.
+            //
+            // Waiting right after each such request would suspend this task every time. Here, the
+            // next input has already arrived, so the answer has usually been written and there is
+            // no wait.
             let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
             if unless_permit_is_needed(permit.as_ref(), pin!(answered)).await.is_none() {
                 return ReadLoopAction::RefuseSlowRequest;

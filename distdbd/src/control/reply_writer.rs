@@ -18,8 +18,9 @@ use crate::control::transport::ClientWriteHalf;
 /// Replies to a client are batched up to about this size for one write to its socket.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// Limits the work for slow clients. Each time that the event loop sends replies, it queues about
-/// this many bytes that the sockets don't accept at once. Further replies wait for the next time.
+/// Limits how much output the event loop buffers for slow clients in one pass. Bytes that a
+/// client's socket can't take at once go into a queue. After queueing about this many, the loop
+/// leaves the remaining replies for its next pass.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
 /// A reply or watch message for a client, before it is encoded. The enum is kept small, because one

@@ -49,9 +49,9 @@ impl RequestBuffer {
             if permit.is_none() {
                 *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
             }
-            // Reserve space for the whole frame, but only a little more, so that little of the next
-            // request is read with it. If much remained in the buffer after this frame, the permit
-            // for large requests could not be released.
+            // Make space for this frame plus a small margin. A larger buffer could also take in
+            // much of the next request. The connection would then have to keep its `permit`, which
+            // other clients need for their large requests.
             *is_sized = true;
             return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
         }

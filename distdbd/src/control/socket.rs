@@ -152,9 +152,9 @@ impl ControlSocket {
     pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
         let path = self.directory.path.join(NAME);
         let mark = path.with_extension("starting");
-        // Create the `.starting` file, which tells clients to hold back their writes. Errors are
-        // ignored. Without the file, clients' writes wait in the socket during the replay, and may
-        // end with an unknown outcome.
+        // Create the `.starting` file, which tells clients not to send writes yet. Ignore errors,
+        // because clients also work without it. They then send writes that lie unread during the
+        // replay. If such a write times out, its client can't know whether it will be applied.
         let _ = fs::remove_file(&mark);
         let _ = fs::hard_link(&path, &mark);
         let replayed = replay();

@@ -84,11 +84,11 @@ impl Keyring {
         })
     }
 
-    /// Switches to the pending private key, which completes a join or a key rotation. The argument
-    /// `key` is its public key, which the node must already have recorded durably as its own.
+    /// Starts using the pending private key, which completes a join or a key rotation. The node
+    /// must already have saved the matching public key as its own.
     ///
-    /// Returns a blocking closure that renames the file `key.next` to the file `key`. Returns
-    /// `None` if no pending key matches.
+    /// Returns `None` if there is no pending key, or if its public key differs from the argument.
+    /// Otherwise returns a blocking closure that makes the switch durable, by renaming `key.next`.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,

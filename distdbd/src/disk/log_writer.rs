@@ -32,8 +32,11 @@ pub(crate) enum DiskSyncOutcome {
     /// time.
     Group(Group, Duration),
     /// A disk operation has failed because the named file, or the data directory, was deleted or
-    /// truncated. The node then refuses writes and disconnects from its peers. The log writer
-    /// writes nothing more, but still reports each group commit as done.
+    /// truncated. The node then refuses writes and disconnects from its peers.
+    ///
+    /// The log writer writes nothing more. It still reports each group commit as finished, so that
+    /// the event loop is not left waiting for one. By then, the node no longer confirms any write
+    /// to a client.
     Lost(&'static str),
     /// The disk has failed.
     Failed(io::Error),

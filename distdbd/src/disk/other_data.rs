@@ -16,8 +16,11 @@ const ENTRIES_MAX: usize = 1_024;
 /// node has started empty.
 const NAMED_MAX: usize = 3;
 
-/// Returns a warning that names the stopped nodes whose data is beside `directory`, and says how to
-/// use that data. `None` if there are no such nodes.
+/// Looks for the data directories of stopped nodes in the parent of `directory`. After a change of
+/// the host name, one of them may hold this node's old data.
+///
+/// Returns a warning that lists them, with the flags for restarting on one. Returns `None` if there
+/// are none.
 pub(crate) fn describe(directory: &Path, own: &NodeName) -> Option<String> {
     let directory = std::path::absolute(directory).ok()?;
     let entries = fs::read_dir(directory.parent()?).ok()?.take(ENTRIES_MAX).flatten();

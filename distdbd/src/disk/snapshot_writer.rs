@@ -15,13 +15,16 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// The bounds of the backoff after a snapshot did not fit on the disk. The backoff works by
-/// delaying the report of the failure, since the node retries only after that report. The delay
-/// doubles with each failure, and [`SPACE_PAUSE_FACTOR`] may lengthen it.
+/// The bounds of the wait before a snapshot is retried on a full disk. The wait doubles with each
+/// failure. After a slow attempt, it may exceed these bounds (see [`SPACE_PAUSE_FACTOR`]).
+///
+/// The node retries only once it learns of the failure, so the wait is made by reporting the
+/// failure late.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The delay after a failed snapshot is at least this multiple of the time that the attempt took,
-/// since a large snapshot writes much before it fails.
+/// The wait after a failed snapshot is at least the attempt's duration multiplied by this factor. A
+/// large snapshot writes a lot before it runs out of space, so quick retries would keep the disk
+/// busy.
 const SPACE_PAUSE_FACTOR: u32 = 64;
 
 /// The capacity of the channel for results. It can be small, because only one snapshot of each kind
@@ -109,9 +112,9 @@ async fn run(
             *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
-        // Report the outcome after `pause`, from another task, so that this loop can write the next
-        // snapshot meanwhile. There are two kinds, Raft and causal, and one may fit on the disk
-        // even if the other did not.
+        // `pause` delays the report of a failure, and so the retry. Sleep in another task, so that
+        // this loop can go on writing. If a Raft snapshot did not fit on the disk, a causal
+        // snapshot still might, and vice versa.
         let outcomes = outcomes.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
@@ -132,8 +135,10 @@ fn enqueue(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
     tokio::task::spawn_blocking(move || drop(older));
 }
 
-/// Writes a snapshot and logs the outcome. A full disk or a lost file is not an error. This blocks,
-/// so it must not run on the event loop.
+/// Writes a snapshot and logs the outcome. This blocks, so it must not run on the event loop.
+///
+/// Two failures return `Ok` with `None`, because a retry may succeed: the disk is full, or someone
+/// has deleted or truncated the unfinished file.
 fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> SnapshotWriteResult {
     let mark = snapshot.mark();
     match disk::snapshot_file::write(&files.path, owner, snapshot, files.sync) {

@@ -63,8 +63,8 @@ impl RequestReader {
         }
     }
 
-    /// Reads the request of a call that has exactly one. In JSON, an empty body is an empty
-    /// message.
+    /// Reads the single request message of a call whose requests are not streamed. In JSON, an
+    /// empty body counts as an empty message.
     pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
         let late = || Status::own(Code::DeadlineExceeded, "the request is arriving too slowly");
         let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;

@@ -46,9 +46,11 @@ const GRACE_TIME: Duration = Duration::from_secs(6);
 /// This bounds the round's duration, since each test may run into a timeout.
 const CANDIDATES_MAX: usize = 8;
 
-/// Limits the search for another address to advertise, while a peer can't reach the current one.
-/// With the value 8, the node searches during the first 8 checks that fail, and then only in every
-/// 8th. By then, the fault probably lies with the peer.
+/// Limits how often a node searches for another address to advertise, while a peer can't reach the
+/// current one.
+///
+/// The node searches after each failed check, until this many have failed in a row. The fault then
+/// probably lies with the peer. From there on, the node searches only once in this many checks.
 const SEARCH_ROUNDS: usize = 8;
 
 /// Before a node switches from a working address to one that it prefers, all members must have been
@@ -57,8 +59,11 @@ const SEARCH_ROUNDS: usize = 8;
 const RETURN_WAIT_MIN: Duration = Duration::from_secs(4);
 const RETURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// The wait before a node switches to a preferred address doubles with each switch. It is reset to
-/// [`RETURN_WAIT_MIN`] once the advertised address has not changed for this long.
+/// How long the advertised address must stay unchanged for the backoff between address switches to
+/// be reset.
+///
+/// A node waits before it switches to a better address, and each such switch doubles the wait. The
+/// reset returns the wait to [`RETURN_WAIT_MIN`].
 const RETURN_WAIT_RESET_AFTER: Duration = Duration::from_hours(1);
 
 /// If a node has a better address than the one that it advertises, it regularly asks the members to
@@ -118,14 +123,14 @@ pub(super) enum AddressStep {
     /// Ask the peers to dial the advertised address again, to confirm its failure before replacing
     /// it.
     Recheck,
-    /// Switch to advertising this address. Either peers can't reach the current one, or no peer can
-    /// test addresses and the node has chosen on its own.
+    /// Advertise this address instead of the current one. Normally the reason is that peers can't
+    /// reach the current one. If no peer is able to test addresses, the node picks one untested.
     Leave(SocketAddr),
     /// Advertise the given address, because it is preferred to the current one (see
     /// [`AddressRank`]), and all members can reach it.
     Return(SocketAddr),
-    /// Keep the advertised address for now. The given address is preferred, and all members can
-    /// reach it, but it must stay reachable for longer before the node switches.
+    /// Don't switch yet. This address is better than the advertised one, and all members can reach
+    /// it. But it has not been reachable for long enough.
     Await(SocketAddr),
     Keep,
 }
@@ -134,15 +139,15 @@ pub(super) enum AddressStep {
 /// results of earlier rounds of reachability tests.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// Since when the advertised address has seemed broken. It is replaced only after
-    /// [`GRACE_TIME`]. It seems broken in two cases:
+    /// The time at which the advertised address began to seem broken. The address is replaced only
+    /// [`GRACE_TIME`] later.
     ///
-    /// - the machine no longer has the address;
-    /// - no member is connected, and the peers' versions are too old to test the address.
+    /// It seems broken if the machine no longer has it. It is also suspected if no member is
+    /// connected, and the peers are too old to test whether the address is the cause.
     doubted_since: Option<Time>,
     failing_rounds: usize,
-    /// A preferred address that this node is waiting to advertise, and the time since which all
-    /// members have reached it in every test.
+    /// A better address that this node will advertise once it has been reachable for long enough.
+    /// The time says when its unbroken series of successful tests by all members began.
     awaited: Option<(SocketAddr, Time)>,
     tested_at: Option<Time>,
     moved_at: Time,
@@ -150,9 +155,10 @@ pub(super) struct AddressChooser {
     /// Whether the currently advertised address has ever worked: in at least one check, all peers
     /// that dialled it got through.
     is_confirmed: bool,
-    /// An address that this node used to advertise, and gave up when it stopped working. It is
-    /// remembered so that the node can return to it. After several switches, this is still the
-    /// earliest such address, unless the machine no longer had it at a later switch.
+    /// An address that this node stopped advertising because it no longer worked. The node
+    /// remembers it in order to return to it.
+    ///
+    /// Further switches don't overwrite this, as long as the machine still has the address.
     abandoned: Option<SocketAddr>,
 }
 

@@ -38,9 +38,11 @@ pub(super) struct RankedAddress {
 /// What a machine knows about its own addresses without asking a peer.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetwork {
-    /// This machine's addresses that appear in `--join`. They are the first choice to advertise.
-    /// Without `--join`, this holds the address that the node gave up when it stopped working, if
-    /// any.
+    /// The first choice of addresses to advertise. These are the machine's own addresses that
+    /// appear in `--join`.
+    ///
+    /// A node without `--join` has none of those. Its first choice is the address that it
+    /// advertised earlier and had to give up, if there is one.
     pub(super) listed: Vec<SocketAddr>,
     /// The local addresses from which this machine would connect to the seeds. If there are no
     /// seeds, those from which it would connect to the other members.
@@ -63,9 +65,12 @@ impl LocalNetwork {
         }
     }
 
-    /// Returns the best candidates for the address to advertise: this machine's addresses in
-    /// `--join`, and those from which it reaches other nodes. If one of the latter is a temporary
-    /// IPv6 address, its stable alternatives are included too.
+    /// Returns the best candidates for the address to advertise:
+    ///
+    /// - this machine's addresses that appear in `--join`;
+    /// - the source addresses of its routes to other nodes;
+    /// - for a source address that is a temporary IPv6 address, the permanent addresses in the same
+    ///   network.
     pub(super) fn preferred(&self) -> impl Iterator<Item = SocketAddr> {
         let stable =
             self.routed.iter().flat_map(|source| stable_instead_of(source.ip(), &self.ipv6));

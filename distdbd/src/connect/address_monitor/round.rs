@@ -38,8 +38,8 @@ const SAMPLE_MAX: usize = 3;
 /// dialling it. Each request takes two file descriptors.
 const QUERIES_MAX: usize = 16;
 
-/// How long a node with links waits for its seeds' names to resolve. This allows for the timeout of
-/// one unresponsive name server.
+/// The timeout for resolving the `--join` host names, when no connected member has answered a
+/// request to test this node's address. It is long enough to get past one unresponsive name server.
 const RESOLVING_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// The maximum number of peers that a diagnostic message lists by name.
@@ -66,7 +66,7 @@ pub(super) struct CheckRound<'a> {
     pub(super) shared: &'a SharedPeerState,
     pub(super) listeners: &'a mpsc::Sender<TcpListener>,
     pub(super) ours: PeerLinkClusterView,
-    /// The resolved `--join` addresses, whose nodes this round may ask to dial this node.
+    /// The resolved `--join` addresses. The nodes there can be asked to test this node's address.
     pub(super) seeds: Vec<String>,
     pub(super) number: usize,
 }
@@ -174,9 +174,11 @@ impl CheckRound<'_> {
     async fn add_own_addresses(&self, facts: &mut AddressFacts, abandoned: Option<SocketAddr>) {
         let is_alone = facts.members == 0;
         let local = self.local_network(is_alone, abandoned);
-        // Rank the currently advertised address. A host name (`None`) gets the best rank, so it is
-        // kept as long as the members can reach it. The exception is a node without other members:
-        // there, any IP address with a route to a `--join` host beats the name.
+        // Rank the advertised address. `None` means that a host name is advertised.
+        //
+        // A host name normally gets the best rank, so it is kept as long as the members can reach
+        // it. On a node without other members, it is ranked like `0.0.0.0`, which is on no route.
+        // Any address with a route to a `--join` host then beats it.
         facts.rank = match facts.current {
             Some(current) => local.rank(current.ip()),
             None if is_alone => local.rank(Ipv4Addr::UNSPECIFIED.into()),
@@ -205,9 +207,9 @@ impl CheckRound<'_> {
 
     fn local_network(&self, is_alone: bool, abandoned: Option<SocketAddr>) -> LocalNetwork {
         let mut targets = self.monitor.known_seeds.borrow().clone();
-        // Find this machine's addresses that appear in `--join`. One of them may be a secondary
-        // (floating) IP, which can move to another machine. So replace each by the source address
-        // that the kernel uses to reach it, which is the primary address in that subnet.
+        // Find this machine's addresses that appear in `--join`, but avoid floating IPs, which can
+        // move to another machine. A floating IP is a secondary address. `routing_to` maps it to
+        // the machine's primary address in the same subnet.
         let mut listed = own_address::routing_to(targets.iter().copied().filter(is_own));
         if self.monitor.seeds.is_empty() {
             listed.extend(abandoned.filter(|address| !is_alone && is_own(address)));
@@ -238,7 +240,9 @@ impl CheckRound<'_> {
         members.find(|(id, _)| self.ours.knows(**id, answer.key)).map(|(_, member)| member)
     }
 
-    /// Asks peers to dial the advertised address: a sample of them, or all if there is a failure.
+    /// Tests the advertised address by asking peers to dial it. Normally only a few peers are
+    /// asked. All are asked if a peer has failed to reach the address, or if the machine no longer
+    /// has it (`is_lost`).
     async fn check(&mut self, state: AddressState, is_lost: bool) -> Vec<DialBackAnswer> {
         let current = &self.ours.hello.address;
         let asks_everyone = state == AddressState::Failing || is_lost;
@@ -248,9 +252,9 @@ impl CheckRound<'_> {
         }
         let mut answers = self.ask(peers, current).await;
         if answers.is_empty() && self.ours.has_links() {
-            // No member has answered the request to test this node's address, although some are
-            // connected. Their own addresses may have changed since they connected. So ask the
-            // `--join` hosts instead.
+            // Some members are connected, but none has answered the request to test this node's
+            // address. That request needs a new connection, which fails if the member's own address
+            // has changed. So ask the `--join` hosts instead.
             let resolving = timeout(RESOLVING_TIME_MAX, self.monitor.resolve_seeds(current));
             self.seeds = resolving.await.unwrap_or_default();
             let count = if asks_everyone { QUERIES_MAX } else { SAMPLE_MAX };
@@ -396,7 +400,8 @@ impl CheckRound<'_> {
     /// or `--advertise`.
     fn listen_for(&self, address: SocketAddr) {
         if self.monitor.detection == Some(AddressDetection::AnyVersion)
-            // Binding fails if the port is already open for this IP version.
+            // If the port is already open for this IP version, binding fails, and nothing more is
+            // done. That is intended.
             && let Ok(listener) = own_address::listen_on_all(self.with_port(address))
         {
             let _ = self.listeners.try_send(listener); // At most one is ever sent, so it fits.

@@ -22,8 +22,8 @@ use tokio::time::{sleep, timeout};
 /// iteration.
 const TIME_SLICE: u32 = 128;
 
-/// For fairness between users: how many short reads one user may have in flight. It may have as
-/// many short writes in addition.
+/// How many small read requests one user may have in flight, so that other users get their turn.
+/// The same limit applies separately to write requests.
 const WINDOW: u32 = 2_048;
 
 /// For fair scheduling, parsing this many bytes of JSON costs as much as one short request.
@@ -31,14 +31,16 @@ const JSON_BYTES: usize = 1024;
 /// For fair scheduling, copying or storing this many bytes costs as much as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
-/// While other users are waiting for answers, a user's fairness limits are tightened: each of its
-/// requests costs this many times as much. For root and the daemon's user, the factor is only a
-/// quarter of this.
+/// The factor by which a user's request limits shrink while other users are waiting for answers.
+/// Each request then counts this many times against those limits. A request of root or the daemon's
+/// user counts only `CONTENDED_COST / 4` times.
 const CONTENDED_COST: u32 = 8;
 
-/// While no other user is waiting, root and the daemon's user may do this many times as much work
-/// per iteration of the event loop as others. Their short requests then cost nothing. Their large
-/// ones are still limited, or they could delay a health probe by seconds.
+/// While no other user is waiting, root and the daemon's user get this many times the usual work
+/// per event-loop iteration.
+///
+/// A request's cost is divided by this number and rounded down, so small requests become free.
+/// Large requests stay limited, or they could delay a health probe by seconds.
 const ROOT_TIME_SLICES: usize = 4;
 
 /// After this time, an unanswered request no longer counts towards its user's limit of requests in
@@ -53,8 +55,8 @@ const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 /// While other users are waiting, an unprivileged user must pause between request lines above this
 /// size, so that parsing those lines does not monopolise the event loop.
 const PACED_BYTES: usize = 32 * 1024;
-/// Throttles the parsing of large requests while other users are waiting. If an unprivileged user's
-/// request took 1 ms to parse, its next large request is delayed by this many milliseconds.
+/// After parsing an unprivileged user's large request, the user's next one is delayed by the
+/// parsing time multiplied by this factor. This applies only while other users are waiting.
 const PAUSE_FACTOR: u32 = 3;
 
 /// The shortest pause that is used to throttle a user's large requests. Timers have no finer
@@ -73,14 +75,17 @@ pub(crate) struct RequestCost {
 }
 
 impl RequestCost {
-    /// The cost, for fair scheduling, of a request that is short but may cause much work, such as
-    /// listing keys. It takes all the work that an unprivileged user may do in one iteration of the
-    /// event loop.
+    /// The cost of a request that is small but may cause much work, such as listing keys.
+    ///
+    /// An unprivileged user can run only one such request per event-loop iteration (`time_slice`).
+    /// While other users wait, it can also have only one in flight (`window`).
     pub(crate) const HIGH: Self =
         Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CONTENDED_COST) as usize };
 
-    /// Estimates how much work a request causes, for fair scheduling, from the size of its
-    /// `message`.
+    /// Estimates a request's cost from the size of its `message`, in units of one small request.
+    ///
+    /// `window` counts against the user's limit of requests in flight. `time_slice` counts against
+    /// the user's work per event-loop iteration, so it also includes parsing the JSON.
     pub(crate) fn of(message: &[u8]) -> Self {
         let window = 1 + message.len() / RAW_BYTES;
         Self { time_slice: window + frame::json_of(message).len() / JSON_BYTES, window }
@@ -99,8 +104,8 @@ pub(super) struct FairScheduler {
     latest: Mutex<(Option<u64>, Option<Instant>)>,
 }
 
-/// The fairness limits of one user: its work per iteration of the event loop (its time slice), and
-/// its reads and writes in flight (its windows).
+/// Keeps one user from crowding out the others. It limits the user's work per event-loop iteration,
+/// and the user's reads and writes in flight.
 #[derive(Debug)]
 pub(crate) struct UserThrottle {
     scheduler: Arc<FairScheduler>,
@@ -118,8 +123,11 @@ pub(crate) struct UserThrottle {
     pause: tokio::sync::Mutex<Duration>,
 }
 
-/// Counts a request towards its user's limit of requests in flight, until it is dropped. While it
-/// exists, this user counts as waiting, which tightens the fairness limits of other users.
+/// Marks a request as unanswered until this is dropped. The request counts against its user's limit
+/// of requests in flight.
+///
+/// The scheduler also sees that this user is waiting for an answer. It then throttles other users
+/// more, so that they don't delay that answer.
 #[derive(Debug)]
 pub(crate) struct InFlightPermit {
     _counted: [Arc<()>; 2],
@@ -140,8 +148,8 @@ impl UserThrottle {
         }
     }
 
-    /// Waits until a request fits into the work that its user may do in one iteration of the event
-    /// loop. Returns the permit, or `None` if the request is exempt from that limit.
+    /// Charges `cost` to the user's budget for one event-loop iteration, and waits if too little is
+    /// left. Returns the permit, or `None` if the request is free of charge.
     pub(crate) async fn time_slice(&self, cost: RequestCost) -> Option<OwnedSemaphorePermit> {
         let of_root = || {
             u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|permits| *permits > 0)
@@ -180,8 +188,11 @@ impl UserThrottle {
         parsed
     }
 
-    /// Converts a request's `cost` to semaphore permits; it takes more while other users are
-    /// waiting. Returns `None` for root or the daemon's user if no other user waits.
+    /// Returns how many semaphore permits a request of this `cost` needs. The number is higher
+    /// while other users are waiting.
+    ///
+    /// Returns `None` if the usual limits don't apply: the user is root or the daemon's user, and
+    /// nobody else is waiting.
     fn permits(&self, cost: usize) -> Option<u32> {
         let factor = match (self.do_others_wait(), self.is_privileged) {
             (true, true) => CONTENDED_COST / 4,

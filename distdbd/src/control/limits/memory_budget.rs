@@ -47,9 +47,9 @@ const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 /// it counts as too slow. This allows for a lost packet, which stalls the agent's link for a while.
 const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Keeps the agents of one role from taking all of this node's connections. Together they may hold
-/// at most this multiple of the number that remains free. With 3, that is three quarters of the
-/// connections available to them.
+/// Keeps the agents of one role from taking all of this node's connections. A role may grow only
+/// while `its connections <= ROLE_FACTOR * free connections`. With 3, it can take three quarters of
+/// what is available to it.
 const ROLE_FACTOR: usize = 3;
 
 /// The memory that a connection may use even if the budget for all clients is exhausted: enough for
@@ -63,8 +63,10 @@ const PARTS: usize = 4;
 /// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-/// A user's memory limit for watches is this many bytes multiplied by `--user-limit`, but at most a
-/// quarter of `WATCHES_BYTES_MAX`. So a value below the flag's default also allows fewer watches.
+/// Scales a user's memory limit for watches with `--user-limit`, the limit on a user's open
+/// requests. Each allowed request adds this many bytes.
+///
+/// The flag's default of 4,096 gives a quarter of `WATCHES_BYTES_MAX`. Higher values give no more.
 const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
 
 /// The bytes of watch memory that one semaphore permit stands for. With one permit per byte, the
@@ -120,7 +122,8 @@ pub(crate) struct RequestPermits {
     /// the memory limit for watches instead.
     pub(crate) _request: UserQuotaPermit,
     pub(crate) in_flight: Option<InFlightPermit>,
-    /// Counts the request towards the work that its user may do in one iteration of the event loop.
+    /// This request's share of the work that its user may cause in one event-loop iteration.
+    /// Dropping the permit lets the user's next requests run.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
     /// When the request was read, which is before it waited for these permits.
     pub(crate) read_at: Option<std::time::Instant>,
@@ -136,12 +139,12 @@ impl RequestPermits {
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
     }
 
-    /// Releases a request's fairness permits and its `list` permit (a slot for a large reply). Call
-    /// this when backpressure delays the request, so that it does not block other requests
-    /// meanwhile.
+    /// Releases the permits that would block other requests while backpressure delays this one.
+    /// These are its share of the event loop, its place among the requests in flight, and its slot
+    /// for a large reply (`list`).
     ///
-    /// A write keeps its `list` permit. Its reply may be large, and once the write is applied, it
-    /// can't be refused any more for lack of a slot.
+    /// A write keeps that slot. Its reply can be large too, and once the write is applied, it is
+    /// too late to refuse it for lack of a slot.
     pub(crate) fn release_while_held(&mut self, is_write: bool) {
         self.time_slice = None;
         self.in_flight = None;
@@ -345,9 +348,11 @@ pub(crate) struct LargeRequestPermit {
     /// When the large request must be complete. After that, the connection is closed if other
     /// clients are waiting to send a large request.
     deadline: Instant,
-    /// How many more received bytes may extend `deadline`. This is 0 for a local client: only
-    /// clients behind an agent earn extra time by sending. Without this cap, such a client could
-    /// keep the permit forever by sending one large request after another.
+    /// A client behind an agent gets more time for each byte that it sends: `deadline` moves
+    /// forward. This is how many more bytes are rewarded in that way. It is 0 for a local client.
+    ///
+    /// Without this cap, a client could send large requests back to back, and never give up its
+    /// turn.
     credit_bytes: usize,
 }
 
@@ -362,8 +367,10 @@ impl LargeRequestPermit {
         Self { permit, deadline: Instant::now() + time, credit_bytes }
     }
 
-    /// Records that `bytes` more bytes of a large request have arrived. If an agent relays the
-    /// request, this postpones the deadline for completing it.
+    /// Records that `bytes` more bytes of a large request have arrived.
+    ///
+    /// A request that an agent relays may cross a slow network. So its deadline moves forward as
+    /// its bytes arrive. A local client's deadline is fixed.
     pub(crate) fn on_read(&mut self, bytes: usize) {
         let credited = bytes.min(self.credit_bytes);
         self.credit_bytes -= credited;
@@ -372,9 +379,11 @@ impl LargeRequestPermit {
     }
 }
 
-/// Runs `future`, but keeps a slow client from holding `permit` while others need it. Returns
-/// `None` if the permit's deadline has passed and other clients may be waiting to send a large
-/// request. If `permit` is `None`, there is no time limit.
+/// Runs `future`, but gives up and returns `None` if this client is blocking others.
+///
+/// Only a few clients at a time get a `permit` to send a large request. A client blocks others if
+/// it holds one past its deadline while they may be waiting for it. Without a `permit`, there is no
+/// time limit.
 pub(crate) async fn unless_permit_is_needed<T>(
     permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,

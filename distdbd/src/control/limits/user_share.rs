@@ -23,11 +23,11 @@ pub(super) struct PermitPool {
 }
 
 impl PermitPool {
-    /// Creates a pool with `all` permits in total. If `all` is `None`, root and the daemon's user
-    /// have no limit.
+    /// Creates a pool of permits.
     ///
-    /// `divided` is the amount on which the limits of unprivileged users are based, capped at
-    /// `all`. Each of them may take a quarter of it, and all of them together three quarters.
+    /// - `all` limits all users together. With `None`, root and the daemon's user are unlimited.
+    /// - `divided` sets the limits of unprivileged users. One such user may take a quarter of
+    ///   `divided`, and all of them together three quarters. A value above `all` counts as `all`.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
         let permits = |count| Arc::new(Semaphore::new(count));
@@ -51,7 +51,9 @@ impl PermitPool {
 #[derive(Debug)]
 pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 
-/// A permit from each of a user's semaphores. Dropping it frees them.
+/// A user's hold on a limited resource, such as a connection, until this is dropped. It has a
+/// permit for each limit that applies: the user's own, that of all unprivileged users, and the
+/// total.
 #[derive(Debug, Default)]
 pub(crate) struct UserQuotaPermit(Vec<OwnedSemaphorePermit>);
 

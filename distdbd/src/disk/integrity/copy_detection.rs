@@ -35,9 +35,11 @@ struct FileIdentity {
     subvolume: Option<SubvolumeId>,
 }
 
-/// Identifies a subvolume of a file system such as btrfs. Which variant is available depends on the
-/// kernel version. Ids of different variants are never compared, so that a kernel upgrade doesn't
-/// make a directory look like a copy.
+/// Identifies a subvolume of a file system such as btrfs. If a data directory's subvolume has
+/// changed, the directory is taken for a copy, and the node starts only with `--moved`.
+///
+/// The kernel version decides which variant is available. Ids of different variants are never
+/// compared, so a kernel upgrade does not count as a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubvolumeId {
     /// The subvolume's number, which `statx` reports since Linux 6.10.
@@ -129,8 +131,9 @@ pub(crate) fn needed_mark(
     if noted.starts_with(twin_mark::LINE) {
         return Ok(None);
     }
-    // To detect copies, the lock file stores its own inode and creation time. A lock file written
-    // by an earlier version stores those of the directory instead. Accept that form too.
+    // The lock file stores its own inode and creation time. A mismatch shows that the data
+    // directory was copied, because a copied file gets new ones. Earlier versions stored the
+    // directory's inode and creation time instead, so accept those too.
     let is_of_directory = |noted: FileIdentity| {
         File::open(directory)
             .and_then(|opened| FileIdentity::of(&opened))

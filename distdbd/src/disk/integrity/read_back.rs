@@ -33,16 +33,18 @@ pub(crate) struct DiskReadBackCheck {
 #[derive(Debug)]
 struct FileReadBackSamples {
     first: ReadBackSample,
-    /// A sample of the most recent write that began in an earlier disk block than the latest write.
+    /// The first bytes of a recent write, which are read back to detect that an older copy has
+    /// replaced the file. This is the last write that began before the disk block that is now being
+    /// filled.
     ///
-    /// It helps to detect that the file was replaced by an older copy. A sample from the current
-    /// block could miss that: each direct I/O write rewrites that whole block, which restores the
-    /// sample.
+    /// Bytes in that current block could not reveal the copy. With direct I/O, each append rewrites
+    /// the whole block, and so would put them into the copy too.
     settled: ReadBackSample,
     latest: ReadBackSample,
-    /// Two samples of writes from before the previous check: `settled` and `latest` as they were
-    /// then. If an older copy has replaced the file since, it lacks these writes. Newer samples may
-    /// not reveal the copy, because they may have been written into it.
+    /// Bytes that were written before the previous check, and are read back at the next one. If an
+    /// older copy has replaced the file in between, it lacks these bytes.
+    ///
+    /// Newer writes may not reveal the replacement, because they may have happened after it.
     earlier: [ReadBackSample; 2],
     /// The file's inode and change time at the previous check. An unchanged file is not read again.
     version: Option<(u64, i64, i64)>,

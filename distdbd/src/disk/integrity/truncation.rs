@@ -58,8 +58,9 @@ impl KnownFileLengths {
         is_intact
     }
 
-    /// Records the lengths of `names`, which must be all files of the directory. Returns the names
-    /// of those that are not truncated.
+    /// Returns the files in `names` that have not shrunk since their lengths were last recorded,
+    /// and are not empty. Also records their current lengths. `names` must list all files of the
+    /// directory.
     pub(crate) fn intact(&mut self, directory: &Path, names: &[String]) -> Vec<String> {
         let mut before = std::mem::take(&mut self.seen);
         self.seen.extend(names.iter().filter_map(|name| before.remove_entry(name)));

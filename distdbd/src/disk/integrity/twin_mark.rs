@@ -51,8 +51,8 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     lock.and_then(|lock| lock.sync_all()).or(file)
 }
 
-/// Removes the record that another process has run as the same member. This process must have
-/// locked the data directory.
+/// Removes the twin mark from a data directory. The mark says that another process has run as the
+/// same member. The caller must have locked the directory.
 pub(crate) fn clear(directory: &Path) -> Result<(), DaemonError> {
     let remove = || -> io::Result<File> {
         match fs::remove_file(directory.join(FILE)) {

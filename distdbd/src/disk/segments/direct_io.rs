@@ -47,8 +47,10 @@ pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 pub(crate) struct DirectIoSegment {
     file: File,
     file_bytes: u64,
-    /// The offset at which the file's allocated but never written blocks begin. A short write
-    /// beyond it is padded with zeros, to speed up the following syncs.
+    /// The offset from which the file's blocks are allocated, but have never been written.
+    ///
+    /// The first write to such a block also changes the file's metadata, which slows the sync. So a
+    /// small write beyond this offset is padded with zeros, to pay that cost once for many blocks.
     filled: u64,
     buffer: Vec<u8>,
     /// The file offset at which the last write ended; `None` before the first write, or after an

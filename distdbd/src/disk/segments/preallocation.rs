@@ -26,11 +26,11 @@ use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
 use crate::disk::temp_file::TempFile;
 
-/// How long the event loop waits while disk space is allocated for a new log segment. After that,
-/// it assumes that the allocation will succeed. This is half of the default election timeout.
+/// How long the event loop waits for the allocation of a new log segment, to learn whether the disk
+/// is full. After that, it assumes success. This is half of the default election timeout.
 ///
-/// A full disk must be able to report its error within this time. XFS and btrfs flush their caches
-/// first. The event loop waits even if the disk has ample free space, because a quota may be
+/// The wait can't be much shorter, because XFS and btrfs flush their caches before they report a
+/// full disk. Nor can it be skipped when there is ample free space, because a quota may still be
 /// exhausted.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -97,9 +97,9 @@ impl SegmentPreallocation {
             // Report that the disk space is allocated. This fails only if the event loop has given
             // up waiting for the report.
             let _ = result_sender.send(temporary.file().try_clone()?);
-            // Pause between the writes of zeros only if the log will use direct I/O. At each pause,
-            // `fill` evicts the zeros from the page cache. That would slow down buffered log
-            // writes, which need those pages cached.
+            // Pause between the writes of zeros, so that the log's syncs don't queue behind them.
+            // Do so only if the log uses direct I/O. Each pause also evicts the zeros from the page
+            // cache, and a buffered log would be slower without those pages.
             let is_paced = sync && direct_io::supports_direct_io(temporary.file());
             fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
                 .map(|()| temporary)
@@ -167,8 +167,11 @@ impl PreallocatedSegment {
         Ok(growth)
     }
 
-    /// Returns an operation for the log writer that extends the segment's file to the length that
-    /// the log has requested, and syncs it. Returns `None` if the file is already long enough.
+    /// Returns an operation for the log writer that allocates the segment's remaining space, and
+    /// syncs it. Returns `None` if no space is missing.
+    ///
+    /// Space is missing if a request to grow the segment was accepted, but its allocation was
+    /// postponed. The operation must run before the first write to the segment.
     pub(crate) fn into_last_growth(self) -> Option<QueuedDiskOperation> {
         let Self { name, bytes, promised_bytes, .. } = self;
         (promised_bytes > bytes).then(|| -> QueuedDiskOperation {

@@ -27,7 +27,8 @@ impl RenameSpaceReserve {
     pub(crate) fn reserve(directory: &Path) -> io::Result<Self> {
         let bytes = match statfs(directory).map(|disk| disk.filesystem_type()) {
             Ok(EXT4_SUPER_MAGIC) => 16 * 1024,
-            // XFS demands space for the worst case of splits in the directory's trees.
+            // XFS refuses a rename unless there is enough free space for the worst case, in which
+            // the directory's B-trees must split.
             Ok(XFS_SUPER_MAGIC) => 512 * 1024,
             _ => return Ok(Self(None)),
         };

@@ -12,24 +12,30 @@ pub(super) const PIECE_BYTES: usize = 256 * 1024;
 /// time.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// Each time the log grows by this many bytes, the thread that fills the next segment with zeros
-/// skips one pause. So it can write zeros four times as fast as the log grows.
+/// Sets how fast the next log segment is filled with zeros. A background thread writes them in
+/// pieces, and sleeps after each piece. Whenever the log grows by this many bytes, one sleep is
+/// skipped.
 ///
-/// Filling begins when the current segment is half full. So no pause is left by the time that the
-/// segment is three quarters full.
+/// This is a quarter of a piece, so the thread can fill a whole segment while the log uses a
+/// quarter of one. Filling starts when the current segment is half full. So all sleeps have been
+/// skipped by the time it is three quarters full.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
-/// The capacity of the channel that tells the thread that fills a log segment with zeros to skip a
-/// pause. It holds one signal for every pause in the largest possible segment, 1 GiB.
+/// The capacity of the channel for wake-up signals to the zero-filling thread. That thread sleeps
+/// after each piece of zeros that it writes, and each signal ends one sleep. There is space for one
+/// signal per piece of the largest segment, 1 GiB.
 const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
-/// Controls the background thread that fills the next log segment with zeros: the faster the log
-/// grows, the more pauses that thread skips. Once this is dropped, the thread no longer pauses.
+/// Sets the speed of the thread that fills the next log segment with zeros.
+///
+/// That thread sleeps between its writes, so as not to delay the log's syncs. The faster the log
+/// grows, the more often the pacer wakes it early. Once the pacer is dropped, the thread runs at
+/// full speed.
 #[derive(Debug)]
 pub(crate) struct ZeroFillPacer {
     skips: SyncSender<()>,
-    /// The bytes written to the log since the thread that fills the next segment with zeros was
-    /// last told to skip a pause.
+    /// The bytes written to the log since the pacer last woke the zero-filling thread. Every
+    /// `LOGGED_BYTES` trigger one wake-up, so that the filling keeps ahead of the log.
     logged: usize,
 }
 

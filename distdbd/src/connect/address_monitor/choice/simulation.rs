@@ -359,9 +359,9 @@ impl SimulatedNetwork {
         let members: Vec<_> = self.peers(usize::MAX).collect();
         let returns = self.members.iter().map(|member| member.returns).max().unwrap_or(0);
         let wait = RETURN_WAIT_MAX.min(RETURN_WAIT_MIN * 2_u32.pow(returns + 1));
-        // Give each member time for two changes of address. A member without `--join` prefers the
-        // address from which it reaches the others. So it may have to switch again after they have
-        // switched.
+        // Allow time for two address changes per member. Without `--join`, a member's best address
+        // depends on the route to its peers. So when the peers change their addresses, the member
+        // may have to change a second time.
         let deadline = self.now + (wait + GRACE_TIME + RETURN_TEST_PAUSE + ROUND * 10) * 2;
         while let Some(at) = members.iter().find(|at| !self.is_settled(**at)) {
             assert!(self.now < deadline, "{at} stays at {}", self.members[*at].advertised);
