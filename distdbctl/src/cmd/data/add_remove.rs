@@ -65,7 +65,8 @@ fn prepare_each(
     requests.collect()
 }
 
-/// Returns the only request, or fails if there are several: a batch line is a single request.
+/// Returns the single request of an `add` or `remove` line in the input of `distdbctl batch`. Each
+/// set element needs its own request, so a line that names several elements is an error.
 pub(crate) fn only(mut requests: Vec<PreparedRequest>) -> Result<PreparedRequest, CliError> {
     let one = requests.pop().filter(|_| requests.is_empty());
     one.ok_or_else(|| CliError::usage("only one element per line is allowed in a batch"))

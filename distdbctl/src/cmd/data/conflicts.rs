@@ -80,8 +80,10 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
     }))
 }
 
-/// Runs `conflicts` as a command of its own, rather than as a line of `batch`. Unlike in `batch`,
-/// `resolve` supports `--take`, and `list` warns if the user may read only some of the keys.
+/// Runs a subcommand of `distdbctl conflicts` that was given on the command line.
+///
+/// `distdbctl batch` bypasses this function. So it lacks `resolve --take`, and the warning about
+/// keys that the user may not read.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: ConflictsCommand,

@@ -121,8 +121,8 @@ fn read_all(
     let why_inconsistent = spans_revisions.then_some("some keys are in causal or broadcast mode");
     let Some(at) = revision.map(Moment::Revision) else { return Ok(why_inconsistent) };
     let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
-        // The binary keys can't be read at the same revision as the UTF-8 keys, because that
-        // revision has been compacted since. Read their current values instead.
+        // A `list` omits binary keys, so they need this second read. But the revision of the `list`
+        // has been compacted in the meantime. Read the current binary keys instead.
         Err(CliError { floor: Some(_), .. }) => {
             (binary_keys::has_any(client, &prefix, None)?, None)
         }

@@ -53,8 +53,9 @@ struct ImportSummary {
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
-    /// Whether the cluster was created in broadcast mode, where all keys must use that replication
-    /// mode. This selects the warning for a key that was exported from another mode.
+    /// Whether the target cluster supports only broadcast mode, because it was created that way. If
+    /// so, the warning about a key that changes its replication mode is `MovedForGood` instead of
+    /// `Moved`.
     #[serde(skip)]
     has_fixed_mode: bool,
 }
@@ -132,9 +133,11 @@ pub(crate) fn import(
 /// Reads the input of `import`, and yields the write requests to send, which are pipelined.
 struct KeyImporter {
     documents: ImportDocumentSplitter,
-    /// The parser's and the destination's state. The main thread also locks it, to read the
-    /// warnings when the import ends. That can't block on input: the sending thread releases the
-    /// mutex before it waits for more input.
+    /// The input parser, and the state of the cluster that is imported into. They are shared with
+    /// the main thread, which prints their warnings at the end.
+    ///
+    /// The mutex is never held while waiting for input, so a stalled input can't block the main
+    /// thread.
     shared: Arc<Mutex<(ImportDocumentReader, ImportTarget)>>,
     bar: ProgressBar,
     is_input_finished: bool,

@@ -74,8 +74,9 @@ pub(crate) fn watch(
         }
         consumer.is_indivisible = false;
     }
-    // A second connection checks whether the range has binary keys, which the watch omits. Skip
-    // that check with `--host`, where each connection costs another ssh login.
+    // This watch reports only text keys, so warn the user if the range also has binary keys. The
+    // watch occupies `client`, so counting those takes a second connection. Skip that with
+    // `--host`, where each connection costs another ssh login.
     let other = globals.host.is_none().then(|| client.another());
     let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
         .map_err(|error| if is_initial { with_initial_hint(error) } else { error })?;
@@ -97,9 +98,10 @@ pub(crate) fn watch(
     RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
-/// Fixes the hint in the error that a node of version 0.1 returns for `watch --initial` outside
-/// raft mode. That error is recognized as a misleading `compacted` that names no compaction
-/// revision. Other errors are returned unchanged.
+/// Adds a hint to the error that `watch --initial` gets from a node of version 0.1.
+///
+/// Such a node supports `--initial` only in raft mode. In other modes, it misleadingly answers
+/// `compacted`, without a compaction revision. Any other error is returned unchanged.
 fn with_initial_hint(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
         return error;

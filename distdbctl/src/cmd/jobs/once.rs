@@ -99,9 +99,9 @@ fn run_if_due(
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), locking::host_and_pid().as_bytes()].concat();
-    // Before running the job, check that its success can be recorded, by writing the key's old
-    // value back. If that write were denied or over quota only after the job, every call of `once`
-    // would run the job again.
+    // Test that the job's success can be recorded, by rewriting the key with its old value. Suppose
+    // permissions or the quota forbid that write. Without this test, the job would run, go
+    // unrecorded, and run again at every call.
     write_fenced(held, name, done.into_bytes())?;
     write_fenced(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;

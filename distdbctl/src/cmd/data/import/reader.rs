@@ -24,9 +24,10 @@ pub(super) struct ImportDocumentReader {
     from: Option<ImportFormat>,
     entries: ImportEntries,
     documents: u64,
-    /// `Some` if the input began with a JSON object like `{"key1": "value1", ...}`; it holds that
-    /// object's line number. Nothing may follow such an object, so its keys are held back until the
-    /// end of the input.
+    /// The line number of a plain map like `{"key1": "value1", ...}`, if the input began with one.
+    ///
+    /// Such a map must be the whole input. If more follows, it is probably an entry with wrong
+    /// field names, and the import fails. So no key is imported while this is `Some`.
     flat_line: Option<u64>,
     /// Whether to base64-decode input entries that have the field names of an etcd or Consul
     /// export. It is `None` until one entry shows whether it is base64; that decides for the whole
@@ -35,9 +36,9 @@ pub(super) struct ImportDocumentReader {
     /// Whether `import` has seen an entry that did not look like base64. The input is then taken to
     /// be plain text, so later values that happen to look like base64 cause no warning.
     has_had_text: bool,
-    /// The number of lines read from the output of `distdbctl export`. That output's end marker
-    /// resets it if the marker's line count matches. So a nonzero count at the end means that lines
-    /// are missing.
+    /// How many lines of a `distdbctl export` have been read, but not yet confirmed by its end
+    /// marker. The marker confirms them by stating the same count. If any lines remain unconfirmed,
+    /// the export is incomplete.
     unterminated_lines: u64,
     /// Whether the last etcd range response in the input was incomplete, as with `"more": true`.
     has_more: bool,
@@ -72,8 +73,9 @@ impl ImportDocumentReader {
         }
     }
 
-    /// Handles the end of the input. A JSON object that maps keys to values is accepted only as the
-    /// whole input, so its keys were held back, and can be imported now.
+    /// Tells the reader that the input has ended. This releases the keys of a plain map like
+    /// `{"key1": "value1"}`. They are held back while `flat_line` is set, because any input after
+    /// such a map is an error.
     pub(super) fn finish(&mut self) {
         self.flat_line = None;
     }
@@ -177,9 +179,9 @@ impl ImportDocumentReader {
             (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
             (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
             (None, ImportRecordDialect::Consul) if is_in_array => {
-                // The field names suggest a Consul export, so decode the values from base64. The
-                // array may only resemble such an export, so warn about ambiguous values until one
-                // value has decoded to readable text.
+                // The field names suggest a Consul export, so decode the values from base64. That
+                // guess may be wrong, so warn about a value that decodes to binary data. Once any
+                // value decodes to readable text, the guess is confirmed and the warnings stop.
                 let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);

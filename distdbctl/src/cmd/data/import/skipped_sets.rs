@@ -16,8 +16,8 @@ use crate::term::error::CliError;
 /// order to warn if the stored set lacks elements that are in the input.
 #[derive(Default)]
 pub(super) struct SkippedSets {
-    /// For each skipped set: how many of the input's elements are missing from the stored set. A
-    /// set that is missing none has no entry.
+    /// For each existing set that `import` left unchanged: how many elements the imported file has
+    /// that the set lacks. Counts of zero are omitted.
     lacking: BTreeMap<Key, usize>,
     /// The set that was read last, with its elements. One set is enough as a cache, because an
     /// export lists a set's elements consecutively.

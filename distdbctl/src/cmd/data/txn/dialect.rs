@@ -78,9 +78,11 @@ fn etcd_line(parser: &mut TxnParser<'_>, section: usize) -> Result<(), TxnDiagno
     if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
 }
 
-/// Refuses a transaction text that etcdctl would run differently: one that begins with an empty
-/// line, and has another between its operations. etcdctl takes the second empty line as the start
-/// of the else branch, whereas distdb would run all operations.
+/// Refuses a transaction that means one thing to distdb and another to etcdctl.
+///
+/// In etcdctl's syntax, empty lines separate three sections: conditions, then branch, else branch.
+/// So for the text `"\nput a 1\n\nput b 2"`, etcdctl stores only `a`, whereas distdb would store
+/// both keys.
 fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDiagnostic> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
@@ -93,8 +95,9 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
     if line_ends > usize::from(!is_all_else) {
         return Err(parser.words.diagnostic_at(between, what));
     }
-    // The text begins with two empty lines, so etcdctl would read all its operations as the else
-    // branch. Only warn, because scripts written for earlier distdb releases may begin like that.
+    // etcdctl starts the else branch after the second empty line. This text begins with two, so
+    // etcdctl would run none of its operations. Only warn, because scripts written for earlier
+    // distdb releases may begin like that.
     if is_all_else && !has_semicolon {
         parser.words.warn(between, what.to_owned());
     }

@@ -72,8 +72,8 @@ pub(super) struct TxnParser<'a> {
 /// They help to detect a text that was written for etcdctl, and means something else in distdb.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TxnOpSeparators {
-    /// The largest number of line breaks between two adjacent operations, ignoring gaps with a `;`.
-    /// Two or more mean an empty line, which in etcdctl's syntax would end a branch.
+    /// The most line breaks seen between two consecutive operations; 2 or more means an empty line.
+    /// Line breaks next to a `;` are not counted.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
 }
@@ -111,7 +111,7 @@ impl<'a> TxnParser<'a> {
         self.separators
     }
 
-    /// Reads the whole text.
+    /// Parses the whole text as one transaction. Call `finish` to get the resulting request.
     pub(super) fn txn(&mut self) -> Result<(), TxnDiagnostic> {
         self.branches()?;
         if self.words.take("end") {
@@ -224,9 +224,11 @@ impl<'a> TxnParser<'a> {
         found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
     }
 
-    /// Guards against a condition such as `count >= 10`, which compares bytes rather than numbers,
-    /// so that "10" is less than "9". `<=` and `>=` are an error. `<` and `>` only get a warning,
-    /// because scripts written for earlier releases use them that way.
+    /// Catches a condition such as `count >= 10`, where the user probably expects a numeric
+    /// comparison. It really compares bytes, so "10" is less than "9".
+    ///
+    /// With `<=` or `>=`, this is an error. With `<` or `>`, it is only a warning, so that scripts
+    /// written for earlier releases keep working.
     fn check_order(
         &mut self,
         start: usize,
@@ -385,8 +387,9 @@ impl<'a> TxnParser<'a> {
         {
             return false;
         }
-        // An upper-case keyword is recognized here only if the operation's name has upper case too:
-        // `LIST END` ends the transaction, but `list END` lists the prefix `END`.
+        // `END` and `ELSE` may be keywords or arguments. Treat them as keywords only after an
+        // operation written with capitals, such as `LIST`. After `list`, `END` is the prefix to
+        // list.
         let is_uppercase_keyword = self.is_verb_uppercase && self.words.is_at(&["else", "end"]);
         let is_over =
             self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_uppercase_keyword;
@@ -399,12 +402,12 @@ impl<'a> TxnParser<'a> {
             && KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
     }
 
-    /// Parses a required argument. If it is missing, a keyword that begins the next line is not
-    /// taken in its place.
+    /// Parses a required argument of an operation, such as the value of `put`. Fails if it is
+    /// missing. `what` describes the argument in the error message.
     fn argument(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.words.next_required();
-        // If the next word is a keyword at the start of a line, the argument is missing. After a
-        // lower-case operation such as `put`, only lower-case keywords count: `GET` is an argument.
+        // Detect a forgotten argument: in `put KEY`, followed by the line `get KEY`, `get` is not
+        // the value. An upper-case `GET` counts as a keyword here only if `PUT` has capitals too.
         let word = self.words.bare(start);
         if (self.is_verb_uppercase || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));

@@ -36,10 +36,11 @@ pub(super) enum TxnDialect {
     Own,
     /// distdb's own transaction syntax, except that `#` is an ordinary word and starts no comment.
     Uncommented,
-    /// A condition in etcdctl's form: double quotes have the escapes of Go.
+    /// The rules for a line that holds an etcdctl condition. Double-quoted strings use Go's escape
+    /// sequences.
     EtcdCondition,
-    /// An operation in etcdctl's form: double quotes have the escapes of Go, and only white space
-    /// ends a word.
+    /// The rules for a line that holds an etcdctl operation. Double-quoted strings use Go's escape
+    /// sequences, and only white space ends a word.
     EtcdOperation,
 }
 
@@ -50,8 +51,8 @@ pub(super) struct TxnLexer<'a> {
     /// The offset after the last word that was taken.
     at: usize,
     dialect: TxnDialect,
-    /// Whether the text is known to use CRLF line endings, from a line break outside quotes. If so,
-    /// CRLF inside quoted words is converted to LF.
+    /// Whether a CRLF line ending has been seen outside quotes. If so, the text is taken to be a
+    /// CRLF file, and CRLF inside quotes is converted to LF.
     has_crlf: bool,
     warnings: Vec<TxnDiagnostic>,
 }

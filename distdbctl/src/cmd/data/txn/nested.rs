@@ -101,8 +101,8 @@ impl TxnParser<'_> {
         Ok(Some(Span::Range { start: self.bound_of(first)?, end }))
     }
 
-    /// Converts `word` to the bound of a range. An empty bound is refused, so that an empty shell
-    /// variable can't select all keys.
+    /// Converts `word` to the start or end of a key range. The word must be a valid key, so
+    /// `key_of` refuses an empty one. That keeps an empty shell variable from selecting all keys.
     fn bound_of(&self, word: &TxnWord<'_>) -> Result<String, TxnDiagnostic> {
         self.key_of(word).map(|key| key.to_string())
     }

@@ -43,8 +43,9 @@ pub(super) fn answer(
     let operation = txn::general(request).expect("only valid transactions are sent");
     add_lines(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
-    // If the node truncated a list in the results, there is a warning, and the command fails. For
-    // backward compatibility, it still succeeds if it sent the simple `txn` request.
+    // A warning at this point means that the node truncated a list in the results. That makes the
+    // command fail. The exception, for backward compatibility, is a transaction sent as
+    // `Request::Txn`.
     let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
     if is_etcdctl_syntax && !done.succeeded {
         warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());

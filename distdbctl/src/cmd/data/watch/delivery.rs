@@ -64,7 +64,7 @@ pub(super) struct WatchDeliveryOutcome {
     /// of the last completely handled revision and, if the following revision was handled in part,
     /// the last key handled there.
     pub(super) handled: Option<(u64, Option<Key>)>,
-    /// How the process ends, if the watch stops after this batch.
+    /// `Some` if the watch is over: the exit code or signal with which `distdbctl` must end.
     pub(super) end: Option<ProcessTermination>,
 }
 
@@ -73,9 +73,10 @@ pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
     runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
-    /// Whether to deliver all changes, even beyond `--count`. It is set while `--initial` delivers
-    /// the existing keys with `--cursor`, because the cursor file can't record that only some of
-    /// those keys were delivered.
+    /// Whether the current changes must all be delivered, even if that exceeds `--count`.
+    ///
+    /// This is set for the initial listing of keys (`--initial`), if a `--cursor` file is used.
+    /// That file can't record a position in the middle of the listing.
     pub(super) is_indivisible: bool,
 }
 
@@ -119,9 +120,9 @@ impl<'a> WatchChangeConsumer<'a> {
                 if !is_all {
                     delivered.truncate(handled);
                 }
-                // Decide whether to update the `--cursor` file. A partly handled batch is saved
-                // too, unless it holds the existing keys of `--initial`: the file can't record a
-                // position among those.
+                // Decide whether to save the progress in the `--cursor` file. Do so if all changes
+                // were handled. If only some were, do so unless they belong to the initial listing
+                // of keys. The file can't record a position within that listing.
                 let is_noted = is_all || handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
@@ -138,8 +139,8 @@ impl<'a> WatchChangeConsumer<'a> {
 /// The decision to end the watch, after a run of the user's command.
 struct StopWatchDelivery {
     end: ProcessTermination,
-    /// Whether the change for which the user's command ran counts as handled, so that a resumed
-    /// watch does not deliver it again.
+    /// Whether the last change passed to the user's command counts as done. If `false`, a resumed
+    /// watch delivers it again.
     is_handled: bool,
 }
 
@@ -174,9 +175,9 @@ impl WatchCommandRunner<'_> {
             let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
                 continue;
             };
-            // The watch is stopping, so find the revision of the first unhandled change. With
-            // `--deliver latest`, superseded changes were skipped, so the position in `events`
-            // doesn't tell how many were handled. Only those before this revision count.
+            // The watch is stopping, so work out how many changes of the batch are done. With
+            // `--deliver latest`, the index in `events` doesn't tell, because superseded changes
+            // were dropped. Instead, use `next`, the revision of the first change that is not done.
             let next = if is_handled {
                 events.peek().map(|(_, next)| next.revision)
             } else {
@@ -186,8 +187,9 @@ impl WatchCommandRunner<'_> {
                 (_, None) => all,
                 (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
-                    // Count the changes before revision `next`, by a linear search. `revisions` may
-                    // be unsorted, because each replication mode has its own revision counter.
+                    // The batch is done up to its first change with a revision of `next` or higher.
+                    // A binary search won't do: the revisions of different replication modes are
+                    // unrelated, so the list may be unsorted.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
                 }
             };

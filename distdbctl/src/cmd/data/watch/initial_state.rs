@@ -58,9 +58,9 @@ impl InitialWatchKeysPager {
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
         if is_first && header.mode != Some(Mode::Raft) {
-            // Only keys in raft mode are wanted here, but this reply may include others, so discard
-            // it. If the request was a `list`, send it again with an explicit revision: the node
-            // then returns only the keys in raft mode.
+            // Only keys in raft mode are wanted, but this reply may include others, so discard it.
+            // Repeat a `list` with an explicit revision. Only raft mode keeps a history, so a read
+            // at a revision returns no other keys.
             if let Request::List(range) = &mut request
                 && revision > 0
             {

@@ -20,8 +20,8 @@ use crate::term::output::CliOutputStreams;
 /// What a watch yields: changes, or a progress notification.
 #[derive(Debug)]
 pub(super) enum WatchStreamItem {
-    /// The changes of one revision; a very large revision is split over several items. `revision`
-    /// is the resume point: with these events, all changes up to it have been yielded.
+    /// The changes of one revision, or a part of them if there are very many. `revision` is the
+    /// last revision that has been yielded completely. A new watch can resume after it.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
     /// A progress notification: the watch has yielded all changes up to this revision.
     Progress(u64),
@@ -146,9 +146,11 @@ impl ResumingWatch {
     }
 }
 
-/// Returns the text that follows "starting" or "resuming" in a note to the user. It says that the
-/// watch sends current values instead of past changes, because the replication modes in `state`
-/// keep no history. Returns `None` if `state` is empty.
+/// Builds part of a note that tells the user that the watch sends current values instead of past
+/// changes. The caller puts "starting" or "resuming" in front.
+///
+/// `state` lists the watched replication modes that keep no history. Returns `None` if there are
+/// none.
 pub(super) fn current_values_note(state: &[Mode]) -> Option<String> {
     let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
     let what = "with the current value of each key: no history is kept in";

@@ -84,8 +84,10 @@ struct LockWaiter<'a> {
 }
 
 impl LockWaiter<'_> {
-    /// Acquires the lock for the user's lease, and returns its fencing token. An error is marked
-    /// `applied: unknown` if the lease may nevertheless hold the lock, or be queued for it.
+    /// Acquires the lock under the user's lease, and returns the fencing token.
+    ///
+    /// Even if this fails, the request may have been granted or may still be queued. In that case,
+    /// the error is marked `applied: unknown`.
     fn acquire(&mut self, output: &CliOutputStreams) -> Result<u64, CliError> {
         loop {
             match self.claim(output)? {
@@ -116,9 +118,9 @@ impl LockWaiter<'_> {
         let mut was_overdue = false;
         loop {
             if self.held_lease.turn().is_err() {
-                // A keep-alive has failed. The lease may have ended, or permission may just have
-                // been denied, in which case the lease is still queued for the lock. Renew once
-                // more to learn which.
+                // A keep-alive has failed. If the lease has ended, our lock request is gone with
+                // it. If the renewal was merely denied, the request is still queued. Renew once
+                // more to learn which error to report.
                 self.renew().map_err(leaving_claim)?;
             }
             if reconnects != self.held_lease.reconnects() {
@@ -156,8 +158,9 @@ impl LockWaiter<'_> {
         let now = Clock::Boot.now();
         let request = self.spec.claim(self.held_lease.id, self.no_wait);
         let client_id = u128::from(raw::random()) << 64 | u128::from(raw::random());
-        // Even a non-blocking request (`no_wait`) needs a deadline. The node doesn't answer it at
-        // once if an earlier run of `lock` has left the same lease queued for this lock.
+        // Even a non-blocking request (`no_wait`) needs a deadline. Suppose an earlier run of
+        // `lock` left a request with the same lease in the lock's queue. Then the new request waits
+        // along with the old one, instead of failing at once.
         let decide_by = self.no_wait.then(|| now + client.timeout());
         WithdrawableClaim::new(now, request, client_id, decide_by, client.policy())
     }
@@ -206,8 +209,9 @@ impl LockWaiter<'_> {
     }
 }
 
-/// Marks `error` as `applied: unknown`, because the lease may still hold or wait for the lock. An
-/// error that says that the lease has ended is returned unchanged.
+/// Marks `error` as `applied: unknown`, to tell the user that the lock request may still be in
+/// effect. An error saying that the lease has ended is returned unchanged, because that ends the
+/// request too.
 fn leaving_claim(error: CliError) -> CliError {
     if error.is_lease_over() { error } else { error.applied(Applied::Unknown) }
 }

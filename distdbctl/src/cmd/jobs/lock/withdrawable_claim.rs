@@ -27,9 +27,12 @@ use serde::Deserialize;
 const LOCK_ID: Id = Id::Unsigned(1);
 const CANCEL_ID: Id = Id::Unsigned(2);
 
-/// The delay between a `lock` request and a `cancel` for it, and between repeated `cancel`s. It
-/// lets the node forward the `lock` request to the leader first. Otherwise the node would drop the
-/// request locally, and we would not learn whether an earlier attempt got the lock.
+/// The delay between sending a `lock` request and cancelling it, and between repeated
+/// cancellations.
+///
+/// Suppose the request is a retry, and the first attempt was granted but its reply was lost. Only
+/// the leader's answer reveals that. A request that is cancelled too soon is dropped by the node
+/// before it reaches the leader.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// While cancelling a `lock` request, the client switches to another node, if it has one, after

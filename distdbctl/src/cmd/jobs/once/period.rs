@@ -7,8 +7,8 @@
 
 use std::time::{Duration, SystemTime};
 
-/// When `once` last ran a job, as stored in the cluster. Each time is the start of the `--per`
-/// period that the run belongs to.
+/// The run history of a job of `distdbctl once`, which runs the job once per period (`--per`). It
+/// is stored in the cluster.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastRunPeriods {
     /// The start of the last `--per` period in which the job succeeded.
@@ -40,9 +40,9 @@ impl LastRunPeriods {
         if self.done.as_ref().is_some_and(covers) {
             return None;
         }
-        // A retry of a failed run stays in that run's period only during the period's first 70%.
-        // Later, it starts a new period. Otherwise a retry could succeed just before the old period
-        // ends, and another machine would run the job again right afterwards.
+        // A retry of a failed job normally counts toward the period in which the job failed. But if
+        // 70% of that period is over, start a new period now. Otherwise the retry could succeed
+        // just before the period ends, and the job would run again right afterwards.
         let is_retry = |start: &SystemTime| covers(start) && called < *start + per.mul_f64(0.7);
         let start = self.tried.filter(is_retry).unwrap_or(called);
         // The wait for the lock may have lasted several periods. Return the start of the period

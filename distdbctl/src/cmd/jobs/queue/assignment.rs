@@ -62,8 +62,9 @@ impl QueueItemsAndWaiters {
         assigned: &Key,
     ) -> Result<Key, CliError> {
         let tries = queue.values(client, "tries/")?;
-        // Read enough free items to include an untried one that no worker is about to take, if any
-        // exists. At most `tries.len()` items have been tried, and `tickets.len()` are spoken for.
+        // Read enough free items to reach one that is untried and available, if there is any. At
+        // most `tries.len()` items were tried before. The oldest `tickets.len()` are reserved for
+        // workers that are about to claim them.
         let wanted = tries.len() + self.tickets.len() + 1;
         let free = free_items::oldest(client, queue, self.revision, wanted)?;
         let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|count| count.parse().ok());

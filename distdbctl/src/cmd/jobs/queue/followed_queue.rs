@@ -31,8 +31,8 @@ impl FollowedQueue {
     /// Creates a local copy of a queue from the snapshot `view`, to be updated by watch events.
     /// Returns `None` if `view` has no revision, because the queue's keys are not in raft mode.
     ///
-    /// `view` must list all items that no worker has taken. It does if this worker found none to
-    /// take.
+    /// `view` must list all free items. A snapshot includes more free items than there are waiting
+    /// workers, if that many exist. So it is complete whenever it had no item left for this worker.
     pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Instant) -> Option<Self> {
         let read_revision = view.revision?;
         Some(Self { queue, view, read_revision, period_began: now, period_bytes: 0 })
@@ -54,8 +54,9 @@ impl FollowedQueue {
             self.period_began = now;
             self.period_bytes = 0;
         }
-        // Count at most half the limit for one batch of events, so that a single large item does
-        // not make the worker switch from watching to polling.
+        // Above `QUIET_BYTES_MAX`, the queue counts as busy, and the worker polls it instead of
+        // watching. Cap each batch at half of that, so that one large item can't trigger the
+        // switch.
         self.period_bytes += bytes.min(QUIET_BYTES_MAX / 2);
         if self.period_bytes > QUIET_BYTES_MAX {
             return None;

@@ -19,8 +19,8 @@ use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The threshold at which the search for a queue's free items stops bisecting a range of item ids,
-/// and lists the range instead. The unit is taken items in the range per free item still wanted.
+/// The search for free queue items bisects a range of ids until it is cheap enough to list. That is
+/// the case once the list would return at most this many taken items for each useful free one.
 /// Listing that many costs about as much as a few more bisection steps.
 const LISTED_MAX: u64 = 48;
 
@@ -87,10 +87,10 @@ impl FreeItemSearch<'_> {
     }
 
     /// Returns the id after the highest one that a worker has taken; all items from there on are
-    /// free. Returns `None` if no item is taken, or if the caller can't bisect and must list all
-    /// items.
+    /// free. `None` means that no such id was found, so the caller must list the remaining items.
     fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
-        // Bisecting compares key counts from several requests, so they must all read one revision.
+        // The caller uses the result to search by comparing key counts from several requests. That
+        // works only if all of them read the same revision.
         if self.revision.is_none() {
             return Ok(None);
         }
@@ -133,10 +133,10 @@ impl FreeItemSearch<'_> {
     }
 
     fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
-        // Each taken item has a `taken/ID` key, so equal counts normally mean that all items are
-        // taken. But if a user deleted an item during its retry delay, its leftover `taken/ID`
-        // inflates the count. Detect that by its leftover `tries/ID`: there are then more `tries/`
-        // keys than items.
+        // Compare the number of items with the number of their `taken/ID` markers. Equal counts can
+        // mislead: a user may have deleted an item that awaits a retry, leaving its marker behind.
+        // Its attempt counter `tries/ID` then remains too, so check that there are no more counters
+        // than items.
         Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
     }
 

@@ -27,29 +27,31 @@ use crate::term::output::CliOutputStreams;
 /// leftover key only delays one item by a second or two, so a longer wait isn't worth it.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
-/// The most keys of presumably dead idle workers that one transaction deletes. The transaction
-/// needs two more operations: to delete this worker's own idle key, and to register it for an item.
+/// The most dead workers that one transaction removes from the waiting list of idle workers. Two of
+/// the transaction's operations are reserved: one removes this worker from the list, and one
+/// requests an item for it.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
 pub(super) struct IdleQueueWorker {
     key: Key,
-    /// The worker's position in the line of idle workers; `Some` while its key there may exist.
+    /// This worker's place in the waiting list of idle workers. It is `Some` from the first attempt
+    /// to join the list until the worker has left it.
     position: Option<IdleWorkerPosition>,
-    /// Watches all keys of the work queue. During an outage, the worker also uses this watcher to
-    /// pause between retries.
+    /// Watches all keys of the work queue. After an error, it delays restarting its watch, so
+    /// waiting on it also serves as the pause before a retry.
     queue: KeyChangeWatcher,
     /// A local copy of the queue, which watch events keep up to date; `None` if events may have
     /// been missed.
     followed: Option<FollowedQueue>,
-    /// Idle workers wait for items in a FIFO line. This is `Some` while this worker watches only
-    /// the worker just ahead of it: that worker's key, the watch on that key, and when to stop
-    /// waiting.
+    /// Set while this worker waits for its predecessor in the waiting list of idle workers, instead
+    /// of watching the whole queue. The fields are the predecessor's key, a watch on that key, and
+    /// the deadline of the wait.
     ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
 
 impl IdleQueueWorker {
-    /// Creates a queue worker that has not yet joined the line of workers waiting for an item.
-    /// Fails if there is no daemon.
+    /// Creates a worker for `queue`. It does not yet register as waiting for an item. Fails if
+    /// there is no daemon.
     pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = KeyChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
@@ -85,8 +87,8 @@ impl IdleQueueWorker {
         let outcome =
             client.call::<Written>(&Request::put(self.key.clone(), locking::host_and_pid()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
-        // Count as waiting even if the storage quota refused the write. The worker then has no key
-        // in the FIFO line of idle workers, and behaves as if it were last in that line.
+        // Start waiting even if the storage quota refused the `put` above. This worker is then
+        // missing from the stored waiting list, and behaves as if it were last in it.
         self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
@@ -190,8 +192,8 @@ impl IdleQueueWorker {
         Some(position.plan(view, Instant::now()))
     }
 
-    /// Ignores `error` if it is transient, and returns it otherwise. After a transient error, the
-    /// worker's next wait for an item is just a pause, after which it retries reading the queue.
+    /// Handles an error from accessing the queue. If it is transient, schedules a retry after a
+    /// pause and returns `Ok`. Otherwise returns the error.
     pub(super) fn tolerate(
         &mut self,
         error: CliError,

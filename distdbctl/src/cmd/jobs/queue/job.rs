@@ -168,8 +168,8 @@ impl<'a> ClaimedJob<'a> {
         match self
             .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
-            // This error is harmless. Either the retry delay is already over, so its lease has
-            // expired, or another worker has taken the item.
+            // Nothing is left to delay. Either the lease granted above has already expired, so the
+            // retry is due, or another worker has taken the item.
             Err(error) if error.is_lease_over() => Ok(()),
             outcome => outcome,
         }
@@ -184,8 +184,8 @@ impl<'a> ClaimedJob<'a> {
         ["items/", "taken/", "tries/"].map(delete).into()
     }
 
-    /// Runs the operations `then` in a transaction, which fails if another worker has claimed the
-    /// item since.
+    /// Runs the operations `then` in a transaction, provided that this worker still owns the item.
+    /// Fails if another worker has taken it over.
     fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), CliError> {
         let compares = vec![equals(self.key("tries/"), Target::Mod(self.revision))];
         let done: TxnDone =

@@ -22,20 +22,22 @@ const OVERTAKE_DELAY: Duration = Duration::from_secs(1);
 /// them dead and takes their item. This keeps all waiting workers from acting at once.
 const STAGGER: Duration = Duration::from_millis(20);
 
-/// The most that [`STAGGER`] adds to an idle worker's wait in total, so that a long line of dead
-/// workers does not delay an item for long.
+/// The cap on the extra time that an idle worker gives the workers ahead of it to take an item.
+/// That time grows with their number. If they are all dead, the item would otherwise stay unclaimed
+/// for long.
 const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IdleWorkerAction {
-    /// Register to take a queue item. Also remove the `overtaken` workers, which are presumed dead,
-    /// from the line of idle workers.
+    /// Request an item from the queue. `overtaken` lists the workers that were ahead in the waiting
+    /// list, but failed to take the item in time. They are presumed dead, and must be removed from
+    /// the list.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
     WatchQueue,
-    /// Wait until the worker just ahead, which has this key, leaves the line of idle workers, but
-    /// at most until the given time.
+    /// Wait for this worker's predecessor to leave the waiting list of idle workers. The fields are
+    /// the predecessor's key and the deadline of the wait.
     WatchAhead(Key, Instant),
 }
 
@@ -50,9 +52,11 @@ pub(super) struct IdleWorkerPosition {
 }
 
 impl IdleWorkerPosition {
-    /// Creates the state for the worker `key` in the FIFO line of idle workers. `commit` is the
-    /// measured latency of one write. Slow writes extend the time before the first worker in line
-    /// is presumed dead, because it needs two writes to register for an item.
+    /// Starts tracking the place of the worker `key` in the waiting list of idle workers.
+    ///
+    /// `commit` is the measured latency of one write. A multiple of it is added to the timeout
+    /// after which a worker ahead is presumed dead. A live worker needs two writes to request an
+    /// item, which takes longer on a slow cluster.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
@@ -73,8 +77,8 @@ impl IdleWorkerPosition {
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.unassigned_items().is_empty() {
-            // The wait is over, and no item has arrived. Watching so quiet a queue is cheaper than
-            // polling it.
+            // No item has arrived by the deadline `until`, so the queue is quiet. It is then
+            // cheaper to watch the whole queue than to keep polling it.
             IdleWorkerAction::WatchQueue
         } else {
             IdleWorkerAction::Take { overtaken: ahead.to_vec() }

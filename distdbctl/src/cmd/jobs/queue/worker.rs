@@ -35,8 +35,9 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// bad item.
 const FAILURES_AT_FULL_SPEED: u32 = 5;
 
-/// The default of `--max-pause`. It does not apply with `-n`, because a script is then waiting for
-/// the worker to exit.
+/// The longest pause that a worker takes after repeated failures, unless `--max-pause` is given.
+/// With `--nonblock`, the default is zero instead, because a script is waiting for the worker to
+/// exit.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn take(
@@ -76,8 +77,8 @@ struct QueueWorker<'a> {
     signals: &'static UnixSignalReader,
     output: &'a CliOutputStreams,
     idle: IdleQueueWorker,
-    /// The lease for the worker's temporary key: the one that lists it as about to take a queue
-    /// item, or the one that marks its item as taken. `None` while it has neither.
+    /// The lease that this worker holds while it requests or processes an item; `None` at other
+    /// times. The keys that record the request and the ownership of the item expire with it.
     held_lease: Option<HeldLease>,
     /// Whether the worker has paused after repeated failures of its command. It then takes the
     /// least tried item next, rather than the oldest, in case the failures came from bad items.

@@ -69,8 +69,8 @@ impl ServiceDrain {
         }
     }
 
-    /// If the service's command ended while `register` was delaying a stop signal, forwards that
-    /// signal now. The command's remaining child processes then get the usual time to stop.
+    /// Handles the service exiting while a stop signal for it is still being delayed. The signal is
+    /// forwarded now, so that any child processes left behind get the usual time to stop.
     fn on_command_ended(self, service: &mut GuardedCommand, output: &CliOutputStreams) {
         let mut held = match self.stage {
             ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _) => {
@@ -110,7 +110,7 @@ impl ServiceDrain {
     fn delay_stop_signal(&mut self, received: ReceivedSignal) -> bool {
         let _ = self.sender.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
-            // A terminal sends Ctrl-C to the service directly too, so holding it back is pointless.
+            // Don't delay a Ctrl-C: the terminal has already sent it to the user's command too.
             _ if received.is_from_terminal => ServiceDrainStage::Stopping,
             ServiceDrainStage::Serving => {
                 ServiceDrainStage::Leaving(received, Instant::now() + self.leave_timeout)

@@ -57,7 +57,7 @@ const COLLISION: &str = "another process has registered it (machines that share 
 pub(super) enum ServiceEvent {
     Healthy(bool),
     KeyChanged,
-    /// `register` has received a stop signal, so the service must be unregistered before it is
+    /// This process has received a stop signal. Delete the service's key now, before the service is
     /// stopped.
     Leaving,
     Ended,
@@ -246,8 +246,8 @@ impl ServiceEntry {
         let target = Target::Lease(self.lease);
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
-        // Ignore a failure to hand the key back. This process deletes the key next, and the
-        // previous owner then notices that and stores it again.
+        // This transaction returns the key to the process from which we took it over. A failure is
+        // harmless: we delete the key next, and that process notices and stores it again.
         let _ = self.client.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
@@ -255,8 +255,8 @@ impl ServiceEntry {
         Ok(self.client.call::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
-    /// Returns the lease of the service key `entry`, if the `register` process that owns this lease
-    /// is known to be running on this machine.
+    /// Identifies the live owner of the service key `entry` by its lease. Returns `None` unless the
+    /// process that registered the key is known to be running on this machine.
     fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
         entry.lease.filter(|lease| LocalLeaseMarker::is_shown(self.cluster, *lease))
     }

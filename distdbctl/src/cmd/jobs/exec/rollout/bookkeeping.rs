@@ -10,9 +10,9 @@ use crate::support::rollout::view::{RecordSubject, RolloutView};
 pub(super) struct RolloutTurn {
     pub(super) token: u64,
     pub(super) state: PrefixState,
-    /// Whether the command's health check passed just before this restart. Only then may a failure
-    /// mark the new settings as `failed` and stop the rollout. An unhealthy process doesn't
-    /// announce its restart in the rollout's key `trying` either.
+    /// Whether the command was healthy just before this restart. If it wasn't, a failure says
+    /// nothing about the new settings, and must not stop the rollout. The process then writes
+    /// neither of the rollout's keys `trying` and `failed`.
     pub(super) was_healthy: bool,
     /// Whether the command was already in a crash loop before this restart. If so, another crash is
     /// not blamed on the new settings.
@@ -47,8 +47,9 @@ pub(super) struct ProcessFacts<'a> {
     /// The fencing token with which this process last acquired the rollout's lock.
     pub(super) token: Option<u64>,
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
-    /// The reason to mark the newest settings as `failed` without trying them: they give no usable
-    /// environment variables. Always `None` while this process's command is unhealthy.
+    /// Why the newest settings can't be turned into environment variables, if so. This process then
+    /// stops the rollout without trying them. Only a process with a healthy command may stop a
+    /// rollout, so all others have `None` here.
     pub(super) objection: Option<String>,
     /// Whether this process's command has been healthy with the newest settings for long enough
     /// that the rollout may mark them as `good`.
@@ -91,15 +92,17 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     records
 }
 
-/// Builds the value that marks the settings `state` as on trial or as failed, for the rollout's key
-/// `trying` or `failed`. `process` names the writer, and `turn` is its lock's fencing token.
+/// Builds a record which says that `process` is trying the settings `state`, or that they failed
+/// there. `turn` is the fencing token with which `process` acquired the rollout's lock, if any.
 pub(super) fn marker(state: &PrefixState, turn: Option<u64>, process: &str) -> RolloutRecord {
     RolloutRecord { turn, process: Some(process.to_owned()), ..state.to_record() }
 }
 
-/// Refreshes the rollout's `good` and `failed` markers, which refer to settings by revision. A
-/// `failed` marker for outdated settings is deleted. A marker for the current settings moves to
-/// their latest revision, so that it stays valid when its old revision is compacted.
+/// Updates the records that say which settings are known to work (`good`) and which have failed
+/// (`failed`).
+///
+/// `failed` is deleted once the user has replaced the failed settings. A record about the current
+/// settings is updated to their latest revision, because its older revision may get compacted.
 fn follow_current_state(view: &RolloutView, records: &mut RolloutRecords) {
     records.failed.take_if(|_| view.failed == Some(RecordSubject::Outdated));
     let good = records.good.as_mut().filter(|_| view.is_good(&view.current));
@@ -124,10 +127,10 @@ fn record_failure(
         TurnResult::ExitedLater { .. } if is_good => return,
         TurnResult::ExitedLater { why } => why,
         TurnResult::Failed { why, previous } => {
-            // If the settings that failed are the ones marked `good`, move that mark back to the
-            // settings that this process rolls back to. Do so only if those were the previous
-            // `good` ones. Otherwise a machine that missed several rollouts would revert all others
-            // to its old settings.
+            // Suppose version B of the settings is marked `good`, but fails here, so this process
+            // rolls back to version A. Then mark A as `good`, but only if A had that mark just
+            // before B. Otherwise a machine that missed several rollouts would revert all others to
+            // its old settings.
             let one_step_back = view.previous_good.as_ref().filter(|_| is_good);
             if let Some(state) = one_step_back.filter(|state| state.is_same_as(previous)) {
                 records.good = Some(state.to_record());

@@ -18,8 +18,9 @@ pub(super) struct CrashCounter {
     /// The crash count that the previous `exec` process on this host stored in the cluster.
     inherited: Option<CrashCount>,
     started_at: Time,
-    /// The crash count that this process has stored in advance, as if its run had already crashed.
-    /// This is needed because `exec` can't record a crash that kills it along with its command.
+    /// A crash count that this process has stored in the cluster, already including a crash of the
+    /// current run. If the whole systemd unit is killed, no process is left to count that crash
+    /// afterwards.
     in_advance: Option<CrashCount>,
 }
 
@@ -66,8 +67,8 @@ impl CrashCounter {
         now.since(self.started_at) >= LOOP_PERIOD_MAX
     }
 
-    /// Forgets this host's crash count in memory. Returns `true` if there was a count; the caller
-    /// must then delete the copy in the cluster.
+    /// Resets the crash count. Returns `true` if there was one. The count is also stored in a key
+    /// in the cluster, which the caller must then delete.
     pub(super) fn reset(&mut self) -> bool {
         let had_count = self.inherited.is_some() || self.in_advance.is_some();
         self.inherited = None;

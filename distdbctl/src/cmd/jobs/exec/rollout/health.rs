@@ -8,8 +8,8 @@ use common::time::Time;
 /// gives load balancers time to discover the service. A shorter `--min-healthy` overrides it.
 const STEADY: Duration = Duration::from_secs(3);
 
-/// The short pause between health checks, used while new settings are on trial in this process, or
-/// while its command is not yet known to be healthy or unhealthy.
+/// The pause between health checks while a result is urgently needed. That is the case after a
+/// restart with new settings, and whenever the service's health is undecided.
 const AWAITED_PAUSE: Duration = Duration::from_millis(500);
 const SICK_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between health checks of a healthy command. It is long, because these checks only

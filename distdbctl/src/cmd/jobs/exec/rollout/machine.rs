@@ -28,10 +28,10 @@ use crate::term::exit::CliExitCode;
 /// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// How long an exiting `exec` tries to store its last restart's result; outlasts a Raft election.
+/// How long `exec` may delay its exit to store a result. It is longer than a Raft election takes.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// The delay before retrying new settings whose failure was blamed on an already broken command.
+/// If an already broken service fails with new settings too, they are retried after this delay.
 const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
@@ -57,25 +57,25 @@ struct UnrecordedResult {
 #[derive(Debug)]
 pub(super) struct RolloutMachine {
     settings: RolloutSettings,
-    /// The settings that this process has accepted. A failed trial of newer ones returns to these.
+    /// The settings that the command runs with, or rolls back to if a restart with new ones fails.
     own: PrefixState,
     was_own_good: bool,
-    /// The rollout step that introduced the accepted settings; `None` once those are marked `good`.
+    /// The restart that switched the command to `own`. Cleared once the rollout marks `own` good.
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// When the command's startup phase ends; an earlier exit counts as a failed startup. It is
-    /// `None` during startup, until health checks first show the command as healthy or unhealthy.
+    /// An exit of the command before this time counts as a failed startup. `None` means that the
+    /// time is not set yet, so any exit counts.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
     token: Option<u64>,
     unrecorded: Option<UnrecordedResult>,
-    /// A failed trial of new settings, blamed on an already broken command, and when to retry it.
+    /// A restart to repeat, and when. It failed, but the service was already broken before it.
     postponed: Option<(RolloutTurn, Time)>,
     view: RolloutView,
-    /// Since when reads have succeeded and shown the same newest settings, not marked `failed`.
+    /// Since when the rollout has been open: readable, not stopped, and with unchanged settings.
     unhalted_since: Option<Time>,
     look_at: Option<Time>,
     requested_at: Option<Time>,
@@ -87,7 +87,7 @@ pub(super) struct RolloutMachine {
 }
 
 impl RolloutMachine {
-    /// Creates the state machine for a command that has just been started with the settings `own`.
+    /// Creates the state machine. `own` holds the keys that the user's command was started with.
     pub(super) fn new(
         now: Time,
         settings: RolloutSettings,
@@ -122,8 +122,8 @@ impl RolloutMachine {
         machine
     }
 
-    /// If newer settings await rollout, counts this run as a crash in advance. If `exec` keeps
-    /// being killed before it adopts them, a later start sees a crash loop and uses them at once.
+    /// If an update is pending, records a crash now, in case this process is later killed without
+    /// notice. After repeated crashes, the next process starts directly with the update.
     fn count_start(&mut self) {
         if self.may_take_current() && !self.crashes.counts(&self.view.current) {
             self.count_in_advance();
@@ -174,8 +174,8 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // If the reply took longer than the lock's TTL (say, this process was frozen), the lock may
-        // have expired and the reply may be stale. Cancel any restart that has not yet begun.
+        // This reply took so long that this process may have lost the rollout's lock meanwhile. A
+        // restart needs that lock, so cancel any that has not yet begun.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
         }
@@ -204,7 +204,7 @@ impl RolloutMachine {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.is_sent = false;
         }
-        // Cancel the restart, and delete its `trying` marker: a failed write may have stored it.
+        // Cancel the planned restart. This also deletes its `trying` key, in case that was stored.
         if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }
@@ -279,9 +279,9 @@ impl RolloutMachine {
         self.view = view;
     }
 
-    /// Forgets the revisions, lock token and crash count after the cluster was rebuilt or restored
-    /// ([rule 8](super)). The command keeps running with its settings. These get a revision again
-    /// once the new cluster stores the same values.
+    /// Forgets the revisions, lock token and crash count, which mean nothing after the cluster was
+    /// rebuilt or restored ([rule 8](super)). The user's command keeps running. Its settings are
+    /// matched to a new revision once the new cluster holds the same values.
     fn forget_cluster(&mut self) {
         self.own.forget_revision();
         if let TurnPhase::Trying(turn) = &mut self.phase {
@@ -294,8 +294,8 @@ impl RolloutMachine {
         self.reset_crashes();
     }
 
-    /// Marks the newest settings as `failed` if they caused a crash loop on this host. Those
-    /// crashes killed `exec` along with its command, so they could not be reported at the time.
+    /// Stops the rollout if the newest settings caused a crash loop on this host. The whole systemd
+    /// unit was killed in those crashes, so no process was left to report them.
     fn blame_vanished_processes(&mut self, now: Time) {
         let state = &self.view.current;
         if self.crashes.has_looped_with(state)
@@ -323,7 +323,7 @@ impl RolloutMachine {
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
         let is_current = self.own.is_same_as(&self.view.current);
         let is_healthy = self.is_running() && self.health.is_healthy();
-        // If no settings are marked `good` yet, skip `--min-healthy`: unproven ones beat none.
+        // While no settings are known to work, accept these without waiting for `--min-healthy`.
         let is_proven = self.health.verdict() == Some(&HealthVerdict::Proven)
             || self.view.records().good.is_none();
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
@@ -359,7 +359,7 @@ impl RolloutMachine {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Schedules the rollout's next poll: no watch reports a freed lock or an elapsed delay.
+    /// Schedules a poll for what watches can't report, such as the release of the rollout's lock.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -425,8 +425,8 @@ impl RolloutMachine {
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
         let mut records = RolloutRecords { trying, ..self.view.records().clone() };
-        // If no settings are marked `good` yet, mark the ones that this process runs with. A
-        // process that starts during the trial then uses those, not the untested new settings.
+        // Make sure that some settings are marked as known to work (`good`). Otherwise a process
+        // that starts during this restart would use the untested new ones.
         if records.good.is_none() && self.was_own_good {
             records.good = Some(self.own.to_record());
         }
@@ -454,7 +454,7 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        // Reset the crash count after a stable run, unless a rollout in progress still needs it.
+        // Forget the crashes after a stable run, unless they concern settings still under test.
         let current = &self.view.current;
         let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
         if self.crashes.is_outlived(now) && !awaits_turn {
@@ -464,8 +464,8 @@ impl RolloutMachine {
         if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
             return;
         }
-        // The command's health is now known. End its startup phase after `QUEUE_TIME`, which lets
-        // this process first queue for the rollout's lock if there are newer settings.
+        // End the startup phase only after `QUEUE_TIME`. If the command crashes before this process
+        // could queue for an update, it then still gets the update at once.
         self.start_ends_at.get_or_insert(now + QUEUE_TIME);
         if !matches!(self.phase, TurnPhase::Trying(_)) {
             self.look_by(now);
@@ -475,7 +475,6 @@ impl RolloutMachine {
         }
     }
 
-    /// Advances this process's restart with new settings, if the health checks so far allow that.
     fn advance_turn(&mut self, now: Time) {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
@@ -488,8 +487,8 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                // Hold the rollout's lock until the command's health is known. Don't wait if it was
-                // unhealthy before and has rolled back: its slow, failing check would block others.
+                // Keep the rollout's lock until the service's health is known. Don't wait for a
+                // service that was already unhealthy and rolled back: its check may be slow.
                 let postponed = self.postponed.as_ref();
                 let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
                 let is_unproven = self.is_running() && !has_verdict && !was_sick;
@@ -507,8 +506,8 @@ impl RolloutMachine {
         }
     }
 
-    /// If `exec` got a stop signal while trying new settings, returns the deadline for the
-    /// command's exit code. That code may reveal an OOM kill, which means that the settings failed.
+    /// Returns until when to wait for the command's exit code, after a stop signal during a
+    /// restart. systemd also sends that signal after an OOM kill, which only the exit code reveals.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -516,8 +515,8 @@ impl RolloutMachine {
     }
 
     fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
-        // A failure stops the rollout only if the command was healthy and these settings are still
-        // the newest. Only then wait for `--min-healthy`; otherwise that would just delay a fix.
+        // Can a failure here still stop the rollout? If not, accept the settings without waiting
+        // for `--min-healthy`. That wait would protect nobody, and would delay a fix.
         let can_halt = turn.was_healthy && turn.state.is_same_as(&self.view.current);
         match self.health.verdict().cloned() {
             Some(HealthVerdict::Proven) => self.keep_new_state(now),
@@ -584,8 +583,8 @@ impl RolloutMachine {
 
     fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
         let is_signalled = self.signalled_at.is_some();
-        // An exit after a stop signal is normally no failure. SIGKILL is, because systemd signals
-        // `exec` after an OOM kill too. During a restart, though, `exec` sends SIGKILL itself.
+        // After a stop signal, only death by SIGKILL is a failure: systemd also stops the unit
+        // after an OOM kill. During a restart it is not, as this process may have sent it.
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
@@ -610,8 +609,8 @@ impl RolloutMachine {
             }
         }
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
-        // A crash loop makes `exec` start with the newest settings rather than the `good` ones. If
-        // those fail at startup too, reset the crash count, so that the next start uses `good`.
+        // After a crash loop, the command is started with the newest settings as a repair. If those
+        // fail too, the crash count is reset below, so the next start uses the `good` ones.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
         // Exit code 0 counts as a crash only during startup. Later, it means that the command has
         // finished its work, for example after a maximum number of jobs.
@@ -637,7 +636,7 @@ impl RolloutMachine {
     }
 
     /// After a failed startup, restarts the command with the newest settings, which may be a fix.
-    /// It skips the rollout's lock, because this process would exit before it got the lock.
+    /// The command is down and `exec` is about to exit, so there is no time to queue for the lock.
     fn repair_start(&mut self, now: Time) {
         if !self.may_take_current() || self.signalled_at.is_some() {
             self.command = CommandPhase::Exited(now);
@@ -680,8 +679,8 @@ impl RolloutMachine {
         self.look_at = Some(self.look_at.map_or(at, |due| due.min(at)));
     }
 
-    /// Returns when to read the rollout's state next. A process doesn't read while it awaits the
-    /// lock or its pre-restart health check, or each restart would make all waiting ones read.
+    /// Returns when to read the rollout's state next. Processes that wait to restart don't read.
+    /// Otherwise every restart in the fleet would trigger a read by each of them.
     fn next_look_at(&self) -> Option<Time> {
         let is_waiting = matches!(self.phase, TurnPhase::Queued | TurnPhase::Checking(_));
         self.look_at.filter(|_| self.requested_at.is_none() && !is_waiting)

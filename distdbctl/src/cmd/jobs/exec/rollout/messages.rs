@@ -81,10 +81,11 @@ impl OwnReport {
 
 #[derive(Debug)]
 pub(super) enum StoreRequest {
-    /// Reads the current settings and the rollout's progress. `is_for_turn` is true while this
-    /// process is trying new settings, or storing the result. If the current settings are marked
-    /// `good`, the read then also fetches the previous `good` ones, to fall back to after a
-    /// failure.
+    /// Reads the current settings and the rollout's progress.
+    ///
+    /// Set `is_for_turn` during a restart with new settings, until its result is stored. Settings
+    /// that are marked `good` can still fail in that restart. So the read then also fetches the
+    /// previous `good` settings, to fall back to.
     Look { is_for_turn: bool },
     /// Updates the rollout's progress (its keys `good`, `trying` and `failed`) by compare-and-swap.
     /// The pair holds the expected old values, and the new values.

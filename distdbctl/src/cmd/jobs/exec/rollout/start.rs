@@ -16,8 +16,9 @@ pub(super) fn first_state(
     let halt = view.halt().map(|failed| failed.describe_halt(name));
     let has_repair = halt.is_none() && usable(current.variables.clone()).is_ok();
     match view.good.as_ref().filter(|good| good.variables.is_ok()) {
-        // The newest settings equal the ones marked `good`, but may have another revision. Return
-        // the `good` copy, because stored crash counts refer to the settings by that revision.
+        // The newest settings equal the last ones known to work (`good`), but the two may differ in
+        // revision. Return `good`, because this host's stored crash count is tied to the revision
+        // of `good`.
         Some(good) if good.is_same_as(&current) => (good.clone(), None),
         Some(good) if has_repair && crashes.is_some_and(|count| count.is_loop_of(good)) => {
             let note =

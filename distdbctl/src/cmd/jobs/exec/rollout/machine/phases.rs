@@ -4,14 +4,14 @@ use common::time::Time;
 
 use crate::cmd::jobs::exec::rollout::bookkeeping::RolloutTurn;
 
-/// The steps of one process's part in a rolling restart (its turn): it waits for the rollout's
-/// lock, restarts its command with the new settings, and releases the lock.
+/// How far this process has got with its turn in a rolling restart. In a turn, it acquires the
+/// rollout's lock, restarts its command with the new settings, and releases the lock.
 #[derive(Debug)]
 pub(super) enum TurnPhase {
     Idle,
     Queued,
-    /// The process acquired the rollout's lock at this time. It is checking its command's health
-    /// before it restarts the command.
+    /// Running a health check before the restart, so that an existing failure is not blamed on the
+    /// new settings. The field is when the rollout's lock was acquired.
     Checking(Time),
     /// The process acquired the rollout's lock at this time. It is rereading the rollout's keys, to
     /// see whether it still has to restart its command.
@@ -20,9 +20,8 @@ pub(super) enum TurnPhase {
     /// is about to try the new settings.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
-    /// The trial of the new settings is over. The process keeps the rollout's lock until it has
-    /// stored the result and knows its command's health. It skips the wait for the health if it has
-    /// rolled back a command that was unhealthy even before the trial.
+    /// The restart has succeeded or failed, but the rollout's lock is still held. It is released
+    /// once the result is stored and, normally, the service's health is known.
     Closing,
 }
 
@@ -30,10 +29,11 @@ pub(super) enum TurnPhase {
 pub(super) enum CommandPhase {
     Running,
     Restarting,
-    /// The command has failed while `exec` was starting up. Until this deadline, `exec` waits for a
-    /// fresh read of the settings, to retry with the newest ones ([rule 1](super::super)).
+    /// The user's command failed at startup, and newer settings may repair it. Until this deadline,
+    /// `exec` waits for a fresh read of the settings to retry with. This implements [rule
+    /// 1](super::super) of a rollout.
     AwaitingRepair(Time),
-    /// The command has exited. Until this deadline, `exec` delays its own exit to store the result
-    /// of its last restart in the cluster.
+    /// The user's command has exited. If the result of a restart has yet to be stored in the
+    /// cluster, `exec` stays alive for that until this deadline.
     Exited(Time),
 }

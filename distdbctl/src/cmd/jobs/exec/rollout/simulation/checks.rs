@@ -11,17 +11,18 @@ use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
 use crate::support::rollout::records::{RolloutRecord, StoredRecords};
 
-/// The time that a process gets to store a failure in the cluster once it can reach the cluster. It
-/// is long enough to repeat a request that timed out.
+/// How long a simulated process may take to report that new settings have failed, once it can reach
+/// the cluster. This leaves time to repeat a request that timed out.
 const RECORDING_MAX: Duration = Duration::from_secs(9);
 
-/// A process must accept new settings once its health check has passed for this long, if it has no
-/// reason to wait for `--min-healthy`. It has none if its failure would not stop the rollout, as
-/// when it was already unhealthy.
+/// How long an already unhealthy service needs to pass its health check after a restart with new
+/// settings. Its failure can't stop the rollout, so waiting for the full `--min-healthy` would be
+/// pointless. The simulation fails if a process keeps checking well beyond this time.
 const HARMLESS_TURN_MAX: Duration = Duration::from_secs(3);
 
-/// After acquiring the rollout's lock, a sick process must restart its command within this time, if
-/// it can reach the store. It must not wait for another health check.
+/// The longest delay that the simulation allows between acquiring the rollout's lock and restarting
+/// an unhealthy service. It is short, because such a service must not wait for another health
+/// check. The limit applies only while the store is reachable.
 const DECISION_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -32,11 +33,13 @@ pub(super) struct PropertyChecker {
     /// By process name: the settings that its command ran with when the process last stored its
     /// status report.
     pub(super) reported_states: BTreeMap<String, ModelSettings>,
-    /// The machines whose command exited with code 0 during startup, which counts as a crash loop.
-    /// Each maps to the rollout's `good` marker at that start, for checking the machine's next
-    /// start.
+    /// The machines whose command exited with code 0 during startup. That counts as a crash loop,
+    /// so the machine's next start must use the newest settings.
+    ///
+    /// The value is the rollout's record of known-good settings at that time. The check is skipped
+    /// if that record has changed since.
     quiet_exits: BTreeMap<usize, RolloutRecord>,
-    /// When the cluster was last replaced.
+    /// When the simulated cluster was last rebuilt, or restored from a backup.
     replaced_at: Option<Time>,
 }
 
@@ -53,8 +56,8 @@ pub(super) struct ObservedProcess {
     has_check_passed: bool,
     has_check_ever_passed: bool,
     has_restarted: bool,
-    /// Whether the command was in a crash loop on this host when the process started. If so, the
-    /// checker doesn't require the process to mark new settings as `failed` after another crash.
+    /// Whether the service was already in a crash loop when this process started. If so, another
+    /// crash says nothing about new settings, so it need not stop the rollout.
     has_looped: bool,
     /// The new settings that the process last tried in the rollout, and whether its health check
     /// passed before it tried them.
@@ -62,7 +65,8 @@ pub(super) struct ObservedProcess {
     is_in_turn: bool,
     /// Whether the process held the rollout's lock when it sent its last request to the store.
     held_lock: bool,
-    /// The settings that were marked `failed` when the process sent its last request, if any.
+    /// `Some` if the rollout was stopped at the time of this process's last request. It holds the
+    /// settings whose failure stopped it.
     halted: Option<ModelSettings>,
     /// What the process saw at its last read: the newest settings, and whether other processes held
     /// or waited for the rollout's lock.
@@ -70,18 +74,19 @@ pub(super) struct ObservedProcess {
     /// Settings that have failed in this process, which it has yet to mark as `failed` in the
     /// store, and the time of the failure.
     failure: Option<(ModelSettings, Time)>,
-    /// Whether the command exited during its first startup, and has not been restarted since.
+    /// Whether the command failed at its first start, before any health check passed. The
+    /// simulation treats that as a crash loop, until this process restarts the command.
     is_looping: bool,
     has_exited_with_zero: bool,
     good_at_start: Option<RolloutRecord>,
-    /// When the process last acquired the rollout's lock, and whether its command has been sick
-    /// ever since.
+    /// When this simulated process last acquired the rollout's lock. The flag says whether its
+    /// service has been failing the health check ever since.
     grant: Option<(Time, bool)>,
     /// When the running check began, and when the last finished check began.
     check_begun_at: Time,
     last_check_begun_at: Time,
-    /// Whether the last health check failed although the command had already had `--check-timeout`
-    /// to start up.
+    /// Whether the service is failing its health check. Failures within `--check-timeout` of its
+    /// start don't count.
     is_sick: bool,
     passing_since: Option<Time>,
     /// The number of health checks that the process ran after it could already have accepted the
@@ -171,8 +176,8 @@ impl SimulatedFleet {
         self.checker.replaced_at = Some(self.now);
         self.checker.quiet_exits.clear();
         self.checker.once_good.extend(self.store.good());
-        // A process that starts in the new cluster would use its initial settings. So treat them as
-        // having worked before, which lets the rollout mark them as `good`.
+        // Treat the new cluster's current settings as known to work. A process that starts there
+        // may have no others to choose, so the rollout is allowed to mark them as `good`.
         self.checker.once_good.insert(self.store.current());
         for process in self.machines.iter_mut().filter_map(|machine| machine.process.as_mut()) {
             process.observed.failure = None;
@@ -257,9 +262,9 @@ impl SimulatedFleet {
             let Some(observed) = machine.process.as_ref().map(|process| &process.observed) else {
                 continue;
             };
-            // If the settings have failed on machine `other`, its lock must keep `at` from trying
-            // them. Don't assert that soon after a partition or a cluster replacement, because
-            // `other` may have lost the lock then.
+            // A machine on which these settings have just failed still holds the rollout's lock, so
+            // no other machine may try them. Skip this check shortly after a partition or a cluster
+            // replacement, which can make a machine lose the lock.
             let cut_until = machine.cut_until.max(self.checker.replaced_at.unwrap_or_default());
             let has_had_contact = cut_until + RECORDING_MAX * 4 < self.now;
             let is_unrecorded = observed.failure.is_some_and(|failure| failure.0 == settings);
@@ -333,8 +338,8 @@ impl SimulatedFleet {
         assert!(!is_unrecorded || !has_had_contact, "1: {at} exits without recording a failure");
     }
 
-    /// Asserts that machine `at`'s write to the rollout's keys `good`, `trying` and `failed` was
-    /// allowed. `before` has their values from before the write.
+    /// Asserts that the latest write to the rollout's progress records obeys the rules. `at` is the
+    /// index of the machine that wrote, and `before` holds the records' old values.
     pub(super) fn check_write(&mut self, at: usize, before: &ObservedRecords) {
         let old = &before.stored.records;
         let new = self.store.stored.records.clone();
@@ -414,9 +419,9 @@ impl SimulatedFleet {
             let is_healthy =
                 self.passes_check(at, process.settings) && self.stays_up(process.settings);
             is_anyone_healthy |= is_healthy;
-            // An unhealthy process may stay on its old settings if the new ones make its command
-            // exit. It then rolls back, but doesn't stop the rollout, because it was already
-            // unhealthy.
+            // Every process must end up with the newest settings, with two exceptions. An already
+            // unhealthy service may have rolled back, because the newest settings make it exit. And
+            // a service that keeps crashing may be in the middle of a restart.
             let is_excused = !is_healthy && !self.stays_up(current);
             let may_be_restarting = !self.stays_up(process.settings);
             let is_done = process.settings == current || is_excused || may_be_restarting;

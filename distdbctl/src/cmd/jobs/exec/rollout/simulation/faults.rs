@@ -98,8 +98,8 @@ impl SimulatedFleet {
         self.check_all_repaired();
     }
 
-    /// Rolls out settings that get each machine's whole systemd unit killed some time after its
-    /// restart. Checks that the rollout still ends, rather than restarting the machines for ever.
+    /// Rolls out fatal settings: some time after a service starts with them, its whole systemd unit
+    /// is killed. Checks that the rollout still ends, rather than restarting the machines for ever.
     pub(super) fn kill_units(&mut self) {
         let lifetime = self.up_to(FAULT_MS_MAX);
         self.change_to(ServiceBehavior::KillsUnit(lifetime));
@@ -109,11 +109,11 @@ impl SimulatedFleet {
         self.check_no_circling();
     }
 
-    /// Makes the settings that are marked `good` cause a crash loop, and checks that a fix still
-    /// reaches every machine. There are two kinds of crash loop:
+    /// Puts all services into a crash loop with settings that used to work. Then rolls out a fix,
+    /// and checks that it reaches every machine. The cause of the loop is chosen at random:
     ///
-    /// - Commands exit at startup, as with a revoked password.
-    /// - All commands crash while any machine has those settings, as if it exhausted a shared
+    /// - Each service exits at startup, as after a password was revoked.
+    /// - All services crash while any one still has the old settings, as when it overloads a shared
     ///   database.
     pub(super) fn repair_crash_loop(&mut self) {
         let Some(good) = self.store.good().filter(|good| *good == self.store.current()) else {
@@ -267,8 +267,8 @@ impl SimulatedFleet {
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         if processes.any(|process| Some(process.settings) == self.exhausting) {
-            // Crash after 10 s. The exit code must be nonzero: that long after startup, `exec`
-            // treats exit code 0 as a normal end rather than a crash.
+            // Crash after 10 s, with exit code 1. Code 0 would not do, because it counts as a crash
+            // only during startup.
             return Some((Duration::from_secs(10), 1));
         }
         match self.behaviors[settings.value] {

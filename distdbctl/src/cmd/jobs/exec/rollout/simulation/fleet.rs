@@ -46,10 +46,11 @@ pub(super) enum MachineOccurrence {
     /// The command exits. The fields are the number of its run, and the exit code.
     Exit(u64, u8),
     CheckEnds(u64),
-    /// A process's request for the rollout's lock arrives at the store. The field here, and in
-    /// `Grant` and `Loss`, is that request's fencing token.
+    /// A request for the rollout's lock arrives at the store. The field is its fencing token.
     Claim(u64),
+    /// The process learns that its lock request with this fencing token was granted.
     Grant(u64),
+    /// The process learns that the store has dropped its lock request with this fencing token.
     Loss(u64),
 }
 
@@ -75,7 +76,7 @@ pub(super) struct SimulatedMachine {
     pub(super) process: Option<SimulatedProcess>,
     pub(super) is_retired: bool,
     pub(super) is_always_sick: bool,
-    /// Settings with which the check fails on this machine alone.
+    /// Settings that make this machine's health check fail, even if they work on other machines.
     pub(super) sick_with: Option<ModelSettings>,
     /// Until when the machine is frozen. A frozen machine also has no contact with the store.
     pub(super) frozen_until: Time,
@@ -93,7 +94,8 @@ pub(super) struct SimulatedFleet {
     /// The service's behavior, indexed by [`ModelSettings::value`].
     pub(super) behaviors: Vec<ServiceBehavior>,
     pub(super) dependency_down_until: Time,
-    /// While any machine has these settings, all commands crash.
+    /// Simulates settings that overload a shared database. While any machine runs with them, the
+    /// services on all machines crash.
     pub(super) exhausting: Option<ModelSettings>,
     /// The exit code of commands in the crash loop scenario.
     pub(super) crash_code: u8,
@@ -101,14 +103,15 @@ pub(super) struct SimulatedFleet {
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
     pub(super) waiter: Option<SimulatedWaiter>,
-    /// When the rollout's lock was last held or waited for. Very brief uses don't count, because
-    /// the simulated command `wait rollout` polls the lock, and could miss them.
+    /// When the rollout's lock was last in use. The simulation asserts that `wait rollout` keeps
+    /// waiting for a while after that time. Very brief uses are not recorded, because
+    /// `wait rollout` only polls, and can't be required to notice them.
     pub(super) lock_busy_at: Time,
     lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
     agenda: BTreeMap<(Time, u64), (usize, MachineOccurrence)>,
-    /// When each abandoned request for the rollout's lock will be released or expire, by fencing
-    /// token.
+    /// The lock requests that their process has abandoned or can't renew. Maps each request's
+    /// fencing token to the time at which the store will drop it.
     lapses: BTreeMap<u64, Time>,
     counter: u64,
     shows_events: bool,
@@ -228,8 +231,9 @@ impl SimulatedFleet {
             | MachineOccurrence::Claim(_) => machine.frozen_until,
         };
         if waits_until > self.now {
-            // Postpone the event until the machine can receive it. After a partition, add up to 1 s
-            // at random, because the machines' links don't all recover at the same moment.
+            // Postpone the event until the machine can receive it. If the wait outlasts any freeze,
+            // its cause is a partition. Then add up to 1 s at random, because the machines' links
+            // don't all recover at the same moment.
             let spread = if machine.frozen_until < waits_until { 1_000 } else { 0 };
             let delay = waits_until.since(self.now) + self.up_to(spread);
             return self.after(delay, at, what);
@@ -511,9 +515,9 @@ impl SimulatedFleet {
         for at in 0..self.machines.len() {
             let process = self.machines[at].process.as_mut();
             if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
-                // Give the lost lock request a dummy fencing token. The new cluster may issue the
-                // old token to another process, and the loss event must not be confused with that
-                // one.
+                // Replace the request's fencing token with a dummy. The rebuilt cluster may issue
+                // the same token to another process, and the `Loss` event below must not apply to
+                // that process.
                 *claim = u64::MAX - at as u64;
                 let loss = MachineOccurrence::Loss(*claim);
                 self.soon(at, loss);
@@ -528,9 +532,9 @@ impl SimulatedFleet {
         };
         let ended = self.store.claims.remove(rank);
         if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
-            // Record this use of the lock, because it lasted long enough for the polling command
-            // `wait rollout` to see it. The checker asserts that `wait rollout` waits long enough
-            // after it.
+            // The lock was in use for long enough that the polls of `wait rollout` must have
+            // noticed. Record the time, to assert later that `wait rollout` did not return too
+            // soon.
             self.lock_busy_at = self.now;
         }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);

@@ -20,13 +20,13 @@ use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 
-/// Restoring a backup makes the revision counter jump. In the model, a read at a skipped revision
-/// fails as compacted if the next write is at least this many revisions later. A real node does the
-/// same, with larger numbers.
+/// Decides which revisions are readable after a restore, which makes the revision counter jump
+/// ahead. A revision inside the jump counts as compacted if it lies at least this far before the
+/// next write. This imitates a real node, which uses larger numbers.
 const GAP_MARGIN: u64 = 100;
 
-/// The simulated configuration keys that are rolled out. `value` selects how the simulated service
-/// behaves with them.
+/// One version of the simulated service's configuration. `value` is an index into
+/// `SimulatedFleet::behaviors`, which says whether the service works or crashes with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ModelSettings {
     pub(super) value: usize,
@@ -56,7 +56,7 @@ pub(super) struct ModelClaim {
     pub(super) machine: usize,
 }
 
-/// The key in which a process reports its state and health.
+/// A process's status report, as stored in the simulated cluster under a lease.
 #[derive(Debug, Clone)]
 pub(super) struct ModelReport {
     pub(super) report: Written<ProcessReport>,
@@ -136,15 +136,18 @@ impl ModelStore {
     }
 
     pub(super) fn is_change(&self, revision: u64) -> bool {
-        // A restore makes the revision counter jump. The last change before the restore may then be
-        // referred to by a revision after the jump, so accept any revision after a jump.
+        // Accept any revision after a restore. A restore makes the revision counter jump, and a
+        // process may then attribute the last earlier change to a revision after the jump.
         let follows_gap = self.gaps.iter().any(|gap| gap.end <= revision);
         self.history.contains_key(&revision) || revision <= self.floor || follows_gap
     }
 
-    /// Looks up the settings at the revision stored in `record`, a rollout marker that was written
-    /// at revision `written_at`. Returns `None` if the stored revision is from another cluster, or
-    /// a restore skipped it.
+    /// Returns the settings that `record` refers to by their revision. `written_at` is the revision
+    /// at which the record itself was stored.
+    ///
+    /// Returns `None` if this cluster never had those settings at that revision. That happens if
+    /// the record comes from another cluster, or if a restore made the revision counter jump past
+    /// it.
     pub(super) fn named_by(
         &self,
         record: &RolloutRecord,
@@ -159,17 +162,19 @@ impl ModelStore {
         self.named_by(self.stored.records.good.as_ref()?, self.stored.mod_revisions[0])
     }
 
-    /// Returns the settings that were marked as `good` before the ones that are marked now, even if
-    /// their revision is compacted.
+    /// Returns the predecessor of the settings that are now marked `good`: the last different ones
+    /// that had this mark. Compaction doesn't affect the result.
     pub(super) fn previous_good(&self) -> Option<ModelSettings> {
         let versions = self.good_history.iter().rev();
         let mut states = versions.map(|(at, record)| self.named_by(record.as_ref()?, *at));
         states.find(|state| *state != self.good())?
     }
 
-    /// Whether all processes can tell that the rollout is stopped. The current settings must be
-    /// marked `failed`. That marker names a revision, which must be uncompacted or still the latest
-    /// change.
+    /// Whether the rollout is stopped in a way that every process can see.
+    ///
+    /// It is stopped if the key `failed` refers to the current settings, which it does by revision.
+    /// A process may be unable to see that if the revision is compacted and the settings were
+    /// written since.
     pub(super) fn is_halted(&self) -> bool {
         self.stored.records.failed.as_ref().is_some_and(|failed| {
             let is_unchanged = self.history.range(failed.revision + 1..).next().is_none();
@@ -178,9 +183,9 @@ impl ModelStore {
         })
     }
 
-    /// Whether the current settings are marked `failed`. Unlike [`Self::is_halted`], this ignores
-    /// whether the marker's revision was compacted, which can keep a new process from recognizing
-    /// it.
+    /// Whether the rollout has recorded the current settings as failed. This uses the simulation's
+    /// full history, whereas [`Self::is_halted`] also requires that real processes could tell
+    /// despite compaction.
     pub(super) fn is_failed_current(&self) -> bool {
         let failed = self.stored.records.failed.as_ref();
         let named = failed.and_then(|failed| self.named_by(failed, self.stored.mod_revisions[2]));

@@ -10,7 +10,7 @@ use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::progress::{ProgressTracker, RolloutProgress};
 use crate::support::rollout::records::ReportedHealth;
 
-/// The time after which the simulated command `wait rollout` gives up, as set by `--timeout`.
+/// The value of `--timeout` for `wait rollout` in the simulation.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// After a partition ends, a process updates its status report in the store within this time.
@@ -80,8 +80,9 @@ impl SimulatedFleet {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
             let Some(listed) = self.store.reports.get(&process.name) else { continue };
-            // Skip a process whose status report may be stale: it was recently cut off, or the
-            // report came from a restored backup and has not been renewed since.
+            // Skip a process whose status report may be stale. That is the case shortly after a
+            // partition. It is also the case if nobody renews the report's lease, as after a
+            // restore; `expires_at` is then set.
             let is_renewed = listed.expires_at.is_none();
             let is_heard = is_renewed && machine.cut_until + REPORT_DELAY_MAX < self.now;
             if process.settings == current || !is_heard || process.is_signalled {

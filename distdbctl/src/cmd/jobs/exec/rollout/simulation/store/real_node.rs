@@ -52,8 +52,8 @@ struct StorePair {
     /// The revisions at which reads from the model and the real node are compared: the revision of
     /// each change, and its two neighbors.
     revisions: Vec<u64>,
-    /// The settings as read at the previous comparison. The test checks that the model and the real
-    /// node agree on whether they have changed since.
+    /// The rolled-out keys as of the last call of `compare`. The next call asks both the simulated
+    /// store and the real node whether they have changed, and expects the same answer.
     earlier_state: Option<PrefixState>,
 }
 
@@ -154,8 +154,8 @@ impl StorePair {
         assert_same("records", real.read_records(), model.read_records());
         assert_same("lock", real.read_lock(), model.read_lock());
         assert_same("processes", real.read_processes(), model.read_processes());
-        // Compare the keys, but not the environment variables derived from them, because the model
-        // omits the prefix from the variables' names.
+        // Compare only the keys, not the environment variables derived from them. The simulated
+        // store names those variables differently from the real one: it leaves out the key prefix.
         let keys = |state: PrefixState| (state.revision, state.written_at, state.values);
         assert_same("state", real.read_state(None).map(keys), model.read_state(None).map(keys));
         if let Some(state) = self.earlier_state.replace(model.read_state(None).unwrap()) {
