@@ -74,7 +74,7 @@ pub(crate) struct JinjaTemplate {
     suspect_prefixes: Vec<(String, String)>,
 }
 
-/// A mistake in a line of a template that doesn't depend on the keys' values.
+/// An error in a template, with its line number. It is found without reading any keys.
 #[derive(Debug)]
 pub(crate) struct TemplateError {
     line: usize,

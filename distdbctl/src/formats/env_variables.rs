@@ -30,12 +30,13 @@ const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE 
 /// Variables that zsh evaluates as arithmetic when it uses them, rather than when it reads the .env
 /// file. That evaluation can run a command.
 ///
-/// Ordinary programs use these names too, so `PERIOD=daily` is allowed. It is left out if the file
-/// also defines `daily`, because zsh would evaluate that variable too.
+/// Ordinary programs use these names too, so a harmless value such as `PERIOD=daily` is exported.
+/// But if the file also defines a variable `daily`, zsh would evaluate that as well. `PERIOD` is
+/// then omitted from the file.
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
-/// Variables for prompts and messages, in whose values an interactive shell may substitute
-/// commands.
+/// Variables that an interactive shell expands when it shows a prompt or message. A value such as
+/// `$(cmd)` would run a command, so it is omitted from a .env file.
 const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
     PS3 RPROMPT RPROMPT2 RPS1 RPS2 SPROMPT";
 

@@ -19,8 +19,8 @@ pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 /// A kind of problem with an imported key that deserves a warning, but does not stop the import.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImportWarning {
-    /// The input was recognized as a dump of another store, such as etcd, and so was decoded from
-    /// base64. The string is the value of `--from` for that store.
+    /// The input was recognized as a dump from etcd or Consul. Their dumps encode values in base64,
+    /// so the values were decoded. The string is the value of `--from` for that store.
     Decoded(&'static str),
     Moved {
         from: Mode,

@@ -23,8 +23,9 @@ use crate::jinja::{methods, operators, prefix_map, range, string_format};
 /// gets an undefined argument, because those cause an error first.
 pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
-/// The name and function of a Jinja filter that gets MiniJinja's `State` and unchecked arguments,
-/// because it accepts undefined values or calls other filters.
+/// A Jinja filter that needs special treatment: its name and its implementation. The implementation
+/// gets MiniJinja's `State`, so that it can call other filters. It may also receive undefined
+/// arguments, which other filters never do.
 type StatefulJinjaFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
 const TABLES: [&[NamedJinjaFilter]; 8] = [
@@ -212,7 +213,8 @@ fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
     Ok(groups)
 }
 
-/// The filter `attr`. It refuses to read a map's field, which is not an attribute in Jinja2.
+/// The filter `attr`. It fails if asked for a field of a map, because Jinja2's `attr` doesn't read
+/// those.
 fn attr(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, name] = bind(arguments, "value name")?;
     let value = value.value()?;

@@ -115,12 +115,13 @@ impl TemplateKeyReader {
         Ok(map)
     }
 
-    /// Whether the template gets a dummy value for `selection`. That happens only in a trial run,
-    /// which finds out which keys to fetch in one batch. A single key that is new is queued for
-    /// that batch.
+    /// Decides whether the template gets a dummy value for `selection`, instead of a real read.
+    /// Dummies are used only in a trial run, whose purpose is to collect keys to fetch in one
+    /// batch.
     ///
-    /// After the first dummy value, all unread keys and prefixes get one. The dummy may have sent
-    /// the template down a wrong branch, so reading them could be wasted.
+    /// The first key that is neither cached nor queued for fetching gets a dummy, and is queued.
+    /// From then on, everything not yet read gets a dummy too. The template may be on a wrong
+    /// branch by then, so real reads could be wasted.
     fn guesses(&self, selection: &Selection) -> bool {
         let Some(has_guessed) = &self.has_guessed else { return false };
         let shared = self.snapshot.upgrade().expect("it outlives the evaluation");

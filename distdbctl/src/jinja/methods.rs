@@ -38,19 +38,20 @@ pub(super) fn may_hide_field(name: &str) -> bool {
     name != "index" && (exists(name) || is_map_method(name) || LIST_METHODS.contains(&name))
 }
 
-/// Says that a template assigns the result of `x.name` to a variable. It is passed to
-/// [`check_field`] as `purpose`, which otherwise names the Jinja test that is applied to the
-/// result, such as `defined`.
+/// A special value for the `purpose` argument of [`check_field`]. It means that the template only
+/// assigns the field to a variable, as in `{% set y = x.name %}`.
 pub(super) const STORED: &str = "=";
 
-/// Handles a template's `value.name` where Python would find a method, such as `items`, but the
-/// author probably means a field. If the mix-up is harmless, returns a substitute for `value`: a
-/// map in which `name` is a dummy method. Otherwise returns `None`.
+/// Tolerates a field that is named like a Python method, as in `value.items`, where that is
+/// harmless.
 ///
-/// `purpose` says how the result is used. The mix-up is harmless in two cases:
-/// - The result is tested, as with `is defined`, and the test gives the same answer for the field
-///   and the method.
+/// Jinja2 would return the method rather than the field. That makes no difference in two cases,
+/// which `purpose` tells apart:
+/// - The result is only tested, as with `is defined`, and both give the same answer.
 /// - The result is only assigned to a variable, and no such field exists.
+///
+/// In these cases, returns a map to use in place of `value`, in which `name` is a dummy method.
+/// Otherwise returns `None`.
 pub(super) fn stand_in(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -71,9 +72,11 @@ pub(super) fn stand_in(
     is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
 }
 
-/// The run-time check of a template's `value.name`. In Python, `value.items` is a method even if a
-/// field `items` exists. Fails if such a clash could change the result. Otherwise returns the
-/// object from which to read `name`, normally `value` itself.
+/// Checks a template's `value.name` at run time, and returns the object to read `name` from. That
+/// is normally `value` itself.
+///
+/// Jinja2 resolves `value.items` to Python's method, whereas MiniJinja looks for a field. This
+/// check fails if that difference could change the output.
 pub(super) fn check_field(
     state: &mut State<'_, '_>,
     value: &Value,

@@ -90,8 +90,10 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(INDEX, check_item);
 }
 
-/// The run-time check before a template's `all[index]`. Fails if the lookup would mean something
-/// else in Python. Returns `[index, all]`, to be put back on the VM's stack for the lookup itself.
+/// Checks an indexing operation `a[b]` at run time; `all` is `a`, and `index` is `b`. Fails where
+/// Jinja2 and MiniJinja would disagree, as for a float index into a list.
+///
+/// Returns the operands in reverse order, so that MiniJinja can push them back onto its stack.
 fn check_item(
     state: &mut State<'_, '_>,
     all: Value,
@@ -106,12 +108,8 @@ fn check_item(
     Ok(vec![index, all])
 }
 
-/// The run-time check before a template's `all[start:end:step]`. Fails if Python would refuse the
-/// slice.
-///
-/// Returns the operands in reverse order, to be put back on the VM's stack, and then `all` once
-/// more. After the slicing, the filter [`LIKE`] uses that copy to mark the result as safe for HTML
-/// if `all` is.
+/// Checks a template's slice `a[start:end:step]` at run time; `all` is `a`. Fails if Python would
+/// refuse the slice. Returns the values to push back onto MiniJinja's stack.
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
@@ -119,25 +117,32 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     if [&start, &end, &step].into_iter().any(|bound| python::as_float(bound).is_some()) {
         return Err(invalid("a slice takes integers; divide with //"));
     }
+    // Return the operands in reverse order, and an extra copy of `all`. After the slicing, the
+    // filter `LIKE` uses that copy to mark the result as safe for HTML if `all` is.
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// The run-time check before a template's `left + right`. If one operand is marked as safe for
-/// HTML, Jinja2 escapes the other, even with autoescaping off. Fails in that surprising case.
+/// Checks a template's `left + right` at run time. Returns the values to push back onto MiniJinja's
+/// stack.
 ///
-/// Returns `[right, left, marked]`, to be put back on the VM's stack. `marked` is the marked
-/// operand or none. After the addition, the filter [`LIKE`] uses it to mark the sum too.
+/// If one operand is marked as safe for HTML, Jinja2 escapes the other, even with autoescaping off.
+/// That is surprising, so it is refused.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
         markup::check_added(&right, std::slice::from_ref(&left))?;
     }
+    // If an operand is marked as safe for HTML, the sum must be too. So return an extra copy of
+    // that operand, from which the filter `LIKE` takes the mark after the addition.
     let markup = [&left, &right].into_iter().find(|operand| operand.is_safe()).cloned();
     Ok(vec![right, left, markup.into()])
 }
 
-/// Fails if `left * right` repeats a string or list by a float, which Python refuses. Returns the
-/// operands in reverse order, to be unpacked onto MiniJinja's stack.
+/// Checks a template's `left * right` at run time. Like Python, it refuses to multiply a string or
+/// list by a float.
+///
+/// The check has consumed the operands, so it returns them for the multiplication itself. They are
+/// reversed, which is the order in which MiniJinja pushes them back onto its stack.
 fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
     let both = vec![right, left];
     if both.iter().any(|operand| python::as_float(operand).is_some())

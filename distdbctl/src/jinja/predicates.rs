@@ -8,7 +8,8 @@ use crate::jinja::filters::regex;
 use crate::jinja::operators::modulo;
 use crate::jinja::python;
 
-/// A test's name and its function. Undefined arguments are refused before the call.
+/// A Jinja test, such as `odd` in `x is odd`: its name and its implementation. The implementation
+/// never gets an undefined argument, because the wrapper in `add` fails first.
 type NamedJinjaTest = (&'static str, fn(&[Value]) -> Result<bool, Error>);
 
 const TESTS: &[NamedJinjaTest] = &[

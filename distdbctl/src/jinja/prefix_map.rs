@@ -22,8 +22,8 @@ struct PrefixMap {
 #[derive(Debug)]
 struct PrefixList {
     items: Vec<Value>,
-    /// If this list holds the names of a [`PrefixMap`], that map's entries. They let `name in list`
-    /// use a lookup instead of a linear search.
+    /// The map whose keys this list holds; `None` for a list of values. With it, `x in list` is a
+    /// map lookup instead of a linear search.
     entries: Option<DynObject>,
 }
 
@@ -54,8 +54,8 @@ pub(super) fn as_list(value: &Value) -> Option<Value> {
     if is_list { Some(value.clone()) } else { names(value) }
 }
 
-/// Evaluates `item in list` by a lookup, if `list` holds the names of a map from the template
-/// function `keys`. Returns `None` for any other list.
+/// A fast path for `item in list`, where `list` is the result of `keys(prefix).keys()` in a
+/// template. Returns `None` for any other list.
 pub(super) fn contains(list: &Value, item: &Value) -> Option<bool> {
     let entries = list.downcast_object_ref::<PrefixList>()?.entries.as_ref()?;
     Some(item.as_str().is_some() && entries.get_value(item).is_some())

@@ -35,7 +35,8 @@ pub(super) fn range(arguments: Rest<Value>) -> Result<Value, Error> {
     of(&minijinja::functions::range(start, Some(end), step)?)
 }
 
-/// Returns the range that consists of `numbers`, which must be evenly spaced.
+/// Converts a sequence of evenly spaced integers into a template value that behaves like Python's
+/// `range` object.
 pub(super) fn of(numbers: &Value) -> Result<Value, Error> {
     let all = numbers.try_iter()?;
     let count = numbers.len().unwrap_or_else(|| all.count());

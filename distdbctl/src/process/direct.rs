@@ -43,9 +43,9 @@ impl DirectCommand {
         let run = run.map_err(|error| not_run(&words[0], &error))?;
         let progress = RunProgress::RunsUntil(BootClockInstant::now());
         let mut command = Self { run, progress, kind, signals, is_stop_requested: false, style };
-        // Forward the signals that have arrived so far, because the command's process may not have
-        // existed yet to receive them. `None` makes this include a Ctrl-C, which the terminal
-        // normally delivers to the command itself.
+        // Forward the signals that have arrived so far. They may predate the command's process, so
+        // pass `None` as its pid. Then even a Ctrl-C is forwarded, which a running command would
+        // get directly from the terminal.
         command.forward_signals(None);
         command.run.instruct(RunInstruction::Begin);
         command.poll();

@@ -71,8 +71,8 @@ pub(crate) struct GuardedCommand {
     /// The pid of the user's command; `None` until the guard process, which starts it, has reported
     /// it.
     command: Option<Pid>,
-    /// When the command must be stopped and killed unless its lease is renewed, as last sent to the
-    /// guard process.
+    /// The two deadlines last sent to the guard process: when to ask the command to stop, and when
+    /// to kill it. Renewing the command's lease postpones both.
     deadlines: KillDeadlines,
     /// The descendants that distdbctl already had before it started the user's command. They must
     /// not be killed with the command. For example, `distdbctl ... 2> >(logger)` makes `logger` a
@@ -156,9 +156,9 @@ impl GuardedCommand {
             (Some(_), ..) if had_ended => {}
             (Some(end), ..) => self.on_ended(end),
             (None, None, Some(_)) => self.instruct(&RunInstruction::Begin),
-            // The guard (the helper process that starts the command) has not reported the command's
-            // pid yet. It may be suspended, so resume it. That happens if Ctrl-Z hits it just
-            // before it leaves our process group: the shell's `fg` resumes only that group.
+            // The guard process has not yet reported the command's pid. Send SIGCONT in case the
+            // guard is suspended. Suppose Ctrl-Z arrives just before the guard leaves our process
+            // group. The shell's `fg` then resumes our group, but not the guard.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (None, Some(_), _) => {}
         }
@@ -190,12 +190,11 @@ impl GuardedCommand {
         self.end.is_none().then(|| self.reports.as_fd())
     }
 
-    /// If the user's command has ended, lets its supervising guard process go on to clean up the
-    /// command's leftover processes.
+    /// Tells the guard process, which supervises the user's command, that it may clean up leftover
+    /// processes. Does nothing until the command has ended.
     ///
-    /// Call this after each [`Self::poll`] that has forwarded all pending signals. The guard must
-    /// get those first: it cleans up differently after a requested stop than after the command's
-    /// own exit.
+    /// Forward all pending signals with [`Self::poll`] before each call. The guard needs to know
+    /// whether the user requested a stop, because the cleanup differs in that case.
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
@@ -229,9 +228,11 @@ impl GuardedCommand {
         }
     }
 
-    /// Passes a signal that this process has received on to the guard process, or reaps children on
-    /// SIGCHLD. `running` is the command's pid, or `None` if the signal may have arrived before the
-    /// command's process existed.
+    /// Handles one received signal: forwards it to the guard process, or reaps children if it is
+    /// SIGCHLD.
+    ///
+    /// `running` is the pid of the user's command. Pass `None` if the command may have started
+    /// after the signal arrived, and so may have missed a Ctrl-C.
     fn on_signal(&mut self, received: ReceivedSignal, running: Option<Pid>) {
         if received.signal == Signal::SIGCHLD {
             // Reap the guard process through `Child` first, which saves its exit status.
@@ -301,9 +302,9 @@ impl GuardedCommand {
             return RunEnd::Late;
         }
         match (self.command, status) {
-            // The guard (the helper process that starts the command) has exited without reporting
-            // the command's pid. So the start has failed: pass on the guard's exit code. This does
-            // not hold after SIGKILL, which may have hit between the start and the report.
+            // The guard process exited without reporting the command's pid, so it failed to start
+            // the command. Pass on its exit code. A guard killed by SIGKILL is excluded, because it
+            // may have started the command just before it died.
             (None, Ok(status)) if status.signal() != Some(Signal::SIGKILL as i32) => {
                 RunEnd::Exited(CliExitCode::of_child(status))
             }

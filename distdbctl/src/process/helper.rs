@@ -125,11 +125,12 @@ pub(crate) struct ChildLaunchSpec {
 pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
-    /// Dropping this pipe lets the child execute the user's command. Until then, the child waits
-    /// with its signals blocked. It is `Some` only if the child shares distdbctl's process group.
+    /// A pipe that holds the child back: the child executes the user's command only once this is
+    /// dropped. It is `Some` only if the child shares distdbctl's process group.
     ///
-    /// The delay makes it safe to forward a Ctrl-C that the child may or may not have received
-    /// itself. Two pending SIGINTs merge, so the command gets exactly one.
+    /// This keeps a Ctrl-C during startup from arriving twice, once from the terminal and once
+    /// forwarded by distdbctl. The waiting child blocks signals, and the kernel merges two pending
+    /// SIGINTs into one.
     pub(crate) gate: Option<PipeWriter>,
 }
 
@@ -161,10 +162,10 @@ impl ChildLaunchSpec {
         let mut command = Command::new(program);
         command.args(arguments);
         if self.setup.gets_listen_pid {
-            // Hand the sockets of systemd's socket activation over to the user's command.
-            // `LISTEN_PID` must hold its pid, which is ours, because `exec` keeps the pid. Newer
-            // systemd versions also set `LISTEN_PIDFDID`, which identifies distdbctl, so remove
-            // that.
+            // Pass on the sockets of systemd's socket activation. `LISTEN_PID` must name the
+            // process that uses them. That is this child process, which is about to become the
+            // user's command. Remove `LISTEN_PIDFDID`, set by newer systemd versions, because it
+            // still identifies the parent `distdbctl`.
             command.env(LISTEN_PID, getpid().to_string()).env_remove("LISTEN_PIDFDID");
         }
         let error = match self.prepare() {

@@ -25,8 +25,8 @@ use crate::process::stopping::{
 };
 use crate::term::exit::CliExitCode;
 
-/// If a command is still alive after SIGKILL, the pause before it and any new descendants get
-/// SIGKILL again.
+/// The interval at which SIGKILL is repeated until the user's command has died. Each round also
+/// kills any new descendants.
 const KILL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A command that the user has given, and how it is to be stopped.
@@ -204,9 +204,10 @@ impl CommandRun {
     pub(crate) fn advance(&mut self, mut notify: impl FnMut(StopNotice, String)) -> RunProgress {
         loop {
             let had_ended = self.exit.is_some();
-            // Run `take_steps`, which checks the lease's deadline, before reaping the command. In
-            // the other order, a command that ended after the deadline would look as if it had
-            // ended in time.
+            // Check the lease's deadline (in `take_steps`) before reaping the command. Suppose this
+            // process was paused, and the command ended after the deadline. If it were reaped
+            // first, `take_steps` would find nothing left to stop, and never notice the missed
+            // deadline.
             let wake_at = if self.is_over { None } else { self.take_steps(&mut notify) };
             if self.may_begin && !self.policy.is_late() {
                 self.command.gate = None;
@@ -230,15 +231,15 @@ impl CommandRun {
         descendants::kill_except(&self.bystanders);
     }
 
-    /// Prepares to stop a hook, such as the reload command of `render`. This process becomes a
-    /// subreaper, so that it can also stop the hook's children if they are orphaned from now on.
-    ///
-    /// Daemons that the hook has detached earlier must keep running. As PID 1, this process has
-    /// already adopted those, so they are added to `bystanders`, which are never killed.
+    /// Prepares to stop a hook, such as the reload command of `render`, together with its children.
+    /// Daemons that the hook has already detached must keep running.
     fn adopt_only_new_orphans(&mut self) {
+        // If this process is PID 1, it has already adopted the detached daemons. Add them to
+        // `bystanders`, which are never killed.
         let run = descendants::except(&self.bystanders).into_iter();
         let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
         self.bystanders.extend(orphans.map(|process| process.pid));
+        // Adopt the hook's children if they are orphaned from now on, so that they can be stopped.
         let _ = prctl::set_child_subreaper(true);
     }
 

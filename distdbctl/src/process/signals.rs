@@ -61,9 +61,11 @@ static INHERITED: LazyLock<SigSet> =
 /// command, but the crate `nix` can only unblock all real-time signals at once.
 static CATCHES_REAL_TIME: OnceLock<bool> = OnceLock::new();
 
-/// Whether this process had a controlling terminal when it called [`become_standby`], as only
-/// `elect` and queue workers do. If that terminal is gone when a SIGHUP arrives, the signal means a
-/// hangup rather than a request to reload.
+/// Set only in `elect` and queue workers, by [`become_standby`]: whether the process had a
+/// controlling terminal at that time.
+///
+/// It helps to interpret SIGHUP. If the terminal has disappeared since, the signal means a hangup.
+/// Otherwise it is a request to reload.
 static STANDBY_HAD_TERMINAL: OnceLock<bool> = OnceLock::new();
 
 /// Reads the signals that have arrived.
@@ -98,8 +100,9 @@ struct SeenSignals {
 impl SeenSignals {
     /// Whether a SIGHUP from the process `sender` is a request to reload, rather than to terminate.
     fn is_reload(&self, sender: u32) -> bool {
-        // In `elect` and queue workers, SIGHUP requests a reload unless the terminal has
-        // disappeared. A shell sends its jobs SIGHUP when its terminal is closed.
+        // This branch is for `elect` and queue workers. If their terminal has disappeared, the
+        // SIGHUP is probably the shell telling its jobs to terminate, so return `false`. Any other
+        // SIGHUP requests a reload.
         if let Some(had_terminal) = STANDBY_HAD_TERMINAL.get() {
             return !had_terminal || terminal::exists();
         }
@@ -151,9 +154,9 @@ impl UnixSignalReader {
         // like any other.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        // Register with the signalfd also the signals that may later be forwarded to a user's
-        // command. A signalfd receives only blocked signals, so these keep their normal effect
-        // until `catch_for_command` blocks them.
+        // The signalfd also covers the signals that may later be forwarded to a user's command. It
+        // receives only blocked signals, so those keep their normal effect until
+        // `catch_for_command` blocks them.
         let readable = with_real_time(always_caught().chain(CAUGHT_FOR_COMMAND.iter().copied()));
         let blocked = SigSet::from_iter(always_caught()).thread_block();
         let fd = blocked.and_then(|()| SignalFd::with_flags(&readable, flags));
@@ -190,9 +193,11 @@ impl UnixSignalReader {
         self.seen().ending.first().copied()
     }
 
-    /// From now on, treats a SIGHUP that a process sends as a request to reload. It neither
-    /// terminates distdbctl nor is forwarded to the user's command. A real hangup still terminates
-    /// distdbctl, even if the shell relays it after its terminal has closed.
+    /// Makes SIGHUP mean "reload" from now on. The signal then neither terminates distdbctl nor
+    /// reaches the user's command.
+    ///
+    /// Closing the terminal still terminates distdbctl, whether that SIGHUP comes from the kernel
+    /// or from the shell.
     pub(crate) fn keep_hangups(&self) {
         let mut seen = self.seen();
         seen.hangup.get_or_insert(false);
@@ -304,15 +309,11 @@ impl ProcessTermination {
     }
 }
 
-/// The last step of `main`, after all cleanup. Kills this process with a signal that it has caught
-/// earlier, if the calling shell must see that signal. Otherwise returns `exit`.
+/// The last step of `main`, after all cleanup. Returns `exit`, unless distdbctl has caught a signal
+/// such as Ctrl-C. In that case, this process kills itself with the signal.
 ///
-/// A shell aborts its script after Ctrl-C only if its child dies of the signal. So, like flock(1),
-/// distdbctl dies of any terminating signal from the terminal, however the user's command handled
-/// it.
-///
-/// After a signal from another process, the command's exit code is passed on instead. The exception
-/// is a SIGINT that killed the command, because the calling script may have received it too.
+/// That matters to a calling shell script, which aborts after Ctrl-C only if its child dies of the
+/// signal.
 pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let Some(signals) = SIGNALS.get() else { return exit };
     // Look for a SIGINT that arrived too late to be forwarded to the user's command. Nothing has
@@ -320,9 +321,13 @@ pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|received| received.is_ending && received.signal == Signal::SIGINT);
     let seen = signals.seen();
+    // A signal from another process normally leaves the exit code as it is. But if a SIGINT killed
+    // the command, die of it too, because the calling script may also have received it.
     let was_fatal = seen.ending.contains(&Signal::SIGINT)
         && exit == CliExitCode::of_signal(Signal::SIGINT as i32);
     let interrupt = (was_fatal || interrupt.is_some()).then_some(Signal::SIGINT);
+    // Like flock(1), die of any terminating signal from the terminal, however the command handled
+    // it.
     seen.from_terminal.or(interrupt).map_or(exit, die_of)
 }
 

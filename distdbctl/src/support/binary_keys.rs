@@ -76,9 +76,11 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     scan
 }
 
-/// Builds a request that only counts the keys in the range `span`. Its reply also says how many
-/// binary (non-text) keys were omitted. A stale read suffices, because the same node has just
-/// answered the read that this one supplements.
+/// Builds a request whose reply says how many binary (non-text) keys are in the range `span`. That
+/// number is in the reply's field `omitted`.
+///
+/// Callers have just read the range's text keys from the same node, so a stale read is recent
+/// enough.
 fn count_request(span: Span, at: Option<Moment>) -> Request {
     let mut scan = scan(span, at);
     scan.count_only = true;
@@ -117,9 +119,11 @@ pub(crate) fn pages(
     })
 }
 
-/// Tells the user how many binary (non-text) keys a read of the key range `span` has left out.
-/// `moments` are the revisions or times that were read (`None`: the present), and the highest count
-/// among them is shown. The note is optional, so this neither retries nor fails.
+/// Tells the user how many binary (non-text) keys a read of the key range `span` has left out. The
+/// note is optional, so this neither retries nor fails.
+///
+/// The keys are counted at each revision or time in `moments`, where `None` means now. The note
+/// shows the largest of these counts.
 pub(crate) fn note_omitted(
     client: &mut CliNodeClient,
     span: &Span,

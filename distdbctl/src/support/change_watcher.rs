@@ -49,8 +49,8 @@ pub(crate) enum ChangeWaitOutcome {
 pub(crate) struct KeyChangeWatcher {
     pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
-    /// Whether it is normal that the node sends no periodic progress notifications on the watch,
-    /// for example while it has no majority. If `false`, their absence is reported as an outage.
+    /// Set this to suppress the outage report when the node stops sending progress notifications. A
+    /// caller does so if it already knows why, for example because the node has no majority.
     pub(crate) expects_silence: bool,
     watches: Watches,
     /// Whether all watches have started since the last outage.

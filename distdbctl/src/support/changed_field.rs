@@ -36,21 +36,22 @@ pub(crate) struct IfExistsFlag {
 #[derive(Serialize)]
 struct IfExistsNoOpAnswer {
     changed: bool,
-    /// Set only for `member promote`: `true` if the member is already a voter, and `false` if there
-    /// is no such member.
+    /// For `member promote`, whether the member exists; `None` for other commands. If it does
+    /// exist, there was nothing to do because it is already a voter.
     #[serde(skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
 }
 
-/// Implements `--if-exists`: turns `error` into a successful answer if it only says that the object
-/// does not exist, or that the member is already a voter.
+/// Implements `--if-exists`: turns `error` into a successful answer if it only means that there was
+/// nothing to do. Either the object does not exist, or `member promote` found that the member is
+/// already a voter.
 pub(crate) fn excuse(
     request: &Request,
     error: CliError,
 ) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let is_absent =
         matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
-    // The refusal to promote a voter has no error code of its own, so match its message.
+    // The error "already a voter" has no code of its own, so match its message.
     let is_voter = error.message.ends_with(" is already a voter");
     if !(is_absent || is_voter) || error.may_be_applied() {
         return Err(error);
@@ -130,8 +131,8 @@ pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
-    /// What to print if the wrapped answer has no JSON output of its own: only `{"changed": ...}`
-    /// if `true`. If `false`, the output stays empty, as in earlier releases.
+    /// Whether to print `{"changed": ...}` on its own when `answer` has no JSON output. If `false`,
+    /// nothing is printed in that case, for compatibility with earlier releases.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }

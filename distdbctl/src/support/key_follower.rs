@@ -47,9 +47,9 @@ pub(crate) struct KeyFollower {
     watched: Vec<Selection>,
     /// Whether access rules may hide keys from this user.
     is_limited: bool,
-    /// Whether the watches would reveal it if the user lost the permission to read any cached key.
-    /// If `false`, changes could be hidden silently, so the keys are always read from the node
-    /// instead of the cache.
+    /// Whether a watch will fail if the user loses the permission to read a cached key. Without
+    /// that guarantee, the node could silently hide changes, leaving the cache stale. So if this is
+    /// `false`, all keys are read from the node.
     notices_denials: bool,
     log: ChangeLog,
     /// The local copy of the keys that the command read last; `None` before its first read.
@@ -108,9 +108,9 @@ impl KeyFollower {
         if has_looked && self.has_majority_again() {
             return Ok(ChangeWaitOutcome::Changed);
         }
-        // While the node has no majority, report the outage after each change too, not only after
-        // each periodic check. Keys can still change on this node, and frequent changes would keep
-        // that check from running. The outage would then never time out.
+        // Report the missing majority after every key change, as well as on the timer. Keys can
+        // still change on this node, and frequent changes would keep the timer from firing. An
+        // outage that is never reported would never time out.
         let has_changed = outcome == ChangeWaitOutcome::Changed && self.offline_until.is_some();
         if !has_looked && !has_changed {
             return Ok(outcome);
@@ -121,8 +121,8 @@ impl KeyFollower {
         Ok(outcome)
     }
 
-    /// Waits until the keys should be read again, through outages of any length. Handles no
-    /// signals.
+    /// Blocks until the watched keys may have changed, so that the caller should read them again.
+    /// Unlike `wait`, it has no deadline, reports no outages and handles no signals.
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
         loop {
             let observe = &mut |event: &_| self.log.on_event(event);
@@ -134,8 +134,8 @@ impl KeyFollower {
         }
     }
 
-    /// Returns a snapshot through which the command reads its keys again. Where possible, it serves
-    /// them from the local copy, updated with the watch events. It reads the other keys with
+    /// Starts a new round of reading, and returns the object to read the keys from. That object
+    /// answers from this follower's cache where possible, and otherwise asks the node through
     /// `client`.
     pub(crate) fn snapshot(
         &mut self,
@@ -171,8 +171,8 @@ impl KeyFollower {
         self.is_limited = snapshot.is_limited();
         self.notices_denials = snapshot.can_watch_permissions();
         let mut copy = snapshot.into_copy();
-        // If no key in raft mode was read this time, the new copy has no revision. Keep the
-        // previous copy's: it is the lower bound that keeps later reads from going back in time.
+        // If no key in raft mode was read this time, the new cache has no revision. Carry over the
+        // old revision, so that later reads can't go back in time.
         copy.revision = copy.revision.or(self.copy.as_ref().and_then(|previous| previous.revision));
         self.log.on_read(copy.revision);
         self.copy = Some(Arc::new(copy));
@@ -215,9 +215,10 @@ impl KeyFollower {
         if is_behind || lacks_majority {
             return KeySource::Majority;
         }
-        // Use the watch events only if the user may still read the keys. When a permission is
-        // revoked, the node hides changes at once, but may end the watch only after its reply to
-        // the `progress` request above. So send a second one, which fails if a watch has ended.
+        // Trust the watch events only if the user may still read the keys. Suppose a permission was
+        // just revoked. The node hides changes at once, but ends the watch slightly later, so the
+        // `progress` call above may have succeeded. Call `progress` again: it fails once a watch
+        // has ended.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };
@@ -225,11 +226,10 @@ impl KeyFollower {
         by_read
     }
 
-    /// Whether it is time to try again to apply the watch events that had to wait for a lagging
-    /// watch.
+    /// Whether the timer for applying buffered watch events has expired. If so, also clears it.
     ///
-    /// This clears the timer, so it returns `true` only once. Otherwise the expired timer would
-    /// also cut short the next wait, with which `render` lets changes settle before it reads.
+    /// An expired timer that stayed set would end the next wait immediately. That would defeat
+    /// `render --settle`, which waits for a pause in the changes.
     fn take_due_catch_up(&mut self) -> bool {
         self.catch_up_at.take_if(|at| *at <= Instant::now()).is_some()
     }
@@ -252,8 +252,7 @@ impl KeyFollower {
 
 /// Where `render` or `exec --restart` gets the values from when it reads its keys again.
 enum KeySource {
-    /// The local copy of the previously read keys, updated with the watch events up to the revision
-    /// `reached`.
+    /// Use the cached keys, after applying the watch events up to the revision `reached`.
     Changes {
         reached: u64,
     },

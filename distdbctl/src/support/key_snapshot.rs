@@ -50,9 +50,8 @@ pub(crate) struct LazyKeyValueSnapshot {
     /// A cache of keys from earlier reads, which watch events have brought up to this snapshot's
     /// revision. Reading one of these keys needs no request to the node.
     current: Arc<KeyCopy>,
-    /// The keys that the previous snapshot has read. A stale read may reach a node that is behind
-    /// that snapshot. Keys in raft mode are then taken from here, so that their values never go
-    /// back in time.
+    /// The keys and values from the previous round of reading. They are used for keys in raft mode
+    /// if a stale read returns older data, so that values never go back in time.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
 }
@@ -89,7 +88,8 @@ impl LazyKeyValueSnapshot {
         Self { current, ..self }
     }
 
-    /// Uses stale reads, but never returns keys in raft mode that are older than those in
+    /// Switches to stale reads, without letting values go back in time. `earlier` holds the
+    /// previously read keys. A key in raft mode is never returned at a revision older than that of
     /// `earlier`.
     #[must_use]
     pub(crate) fn not_older_than(self, earlier: Arc<KeyCopy>) -> Self {
@@ -121,7 +121,8 @@ impl LazyKeyValueSnapshot {
         self.read.covers(selection)
     }
 
-    /// Whether the snapshot has read as many keys and prefixes as can be watched.
+    /// Whether the limit on the number of keys and prefixes to read is reached. The caller later
+    /// watches each one for changes, and the number of watches is limited.
     pub(crate) fn is_full(&self) -> bool {
         self.read.selections.len() >= SELECTIONS_MAX
     }
@@ -133,8 +134,8 @@ impl LazyKeyValueSnapshot {
         }
     }
 
-    /// Whether prefetching `key` is unnecessary: it was already queued for that, or it is in the
-    /// cache that the watches keep up to date.
+    /// Whether the value of `key` is expected without a request of its own. That is the case if the
+    /// key has been queued for prefetching, or is in the cache.
     pub(crate) fn is_expected(&self, key: &Key) -> bool {
         self.prefetcher.knows(key) || self.current.covers(&Selection::Key(key.clone()))
     }
@@ -163,8 +164,8 @@ impl LazyKeyValueSnapshot {
     /// Lists the keys with `prefix` that sort before `end`, as of the revision `at` (`None`: the
     /// latest). Returns the revision and the items. Fails unless all those keys are in raft mode.
     ///
-    /// This read is independent of earlier ones: it resets the snapshot, which forgets its keys and
-    /// its revision.
+    /// Other reads through `self` all share one revision. This one must not, so it first discards
+    /// that revision and the keys read so far.
     pub(crate) fn read_apart(
         &mut self,
         prefix: &str,
@@ -195,8 +196,10 @@ impl LazyKeyValueSnapshot {
         Ok(self.client.call::<reply::List>(&Request::List(range))?.count)
     }
 
-    /// Looks for a key in raft mode with `prefix` that was written after `revision`. The returned
-    /// page has at most one such key, without its value, but its `count` covers the whole prefix.
+    /// Looks for a key in raft mode with `prefix` that was written after `revision`. If there is
+    /// one, the returned page holds it, without its value.
+    ///
+    /// The page's `count` is the total number of keys with the prefix, whenever they were written.
     pub(crate) fn find_write_after(
         &mut self,
         prefix: &str,
@@ -211,11 +214,12 @@ impl LazyKeyValueSnapshot {
         Ok(page)
     }
 
-    /// Returns the keys and prefixes that were read, so that the caller can watch them.
+    /// Returns the keys and prefixes to watch: those that were read, and extra keys that detect
+    /// lost permissions. The result has at most [`SELECTIONS_MAX`] entries.
     ///
-    /// For a user under access rules, it also adds one [`probe`] key for each prefix, up to
-    /// [`SELECTIONS_MAX`] entries in all. The watch of that key fails once the user may no longer
-    /// read the whole prefix. The prefix's own watch would just hide the forbidden changes.
+    /// Suppose the user loses the permission to read a prefix. A watch on the prefix then silently
+    /// hides changes, whereas a watch on a single key fails. So for a user under access rules, each
+    /// prefix gets one such key, chosen by [`probe`].
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -228,9 +232,11 @@ impl LazyKeyValueSnapshot {
         self.is_limited
     }
 
-    /// Whether watching the result of [`Self::to_watch`] would reveal every loss of a read
-    /// permission. For a user under access rules, that takes one extra watch for each prefix, of
-    /// its [`probe`] key. Returns `false` if the watches would then exceed [`SELECTIONS_MAX`].
+    /// Whether there is room for all the watches needed to notice a revoked read permission.
+    ///
+    /// A watch on a prefix silently hides forbidden changes, but a watch on a single key fails. So
+    /// a user under access rules needs one extra single-key watch for each prefix (see [`probe`]).
+    /// The total must not exceed [`SELECTIONS_MAX`].
     pub(crate) fn can_watch_permissions(&self) -> bool {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
@@ -283,9 +289,9 @@ impl LazyKeyValueSnapshot {
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
-        // First read the latest values, even if the snapshot is pinned to a revision. A read at a
-        // revision returns only keys in raft mode, and we don't know the keys' replication modes
-        // yet. Keys in raft mode are corrected below if their revision differs.
+        // Read the latest values first. A read at a fixed revision would omit keys that are not in
+        // raft mode. Keys in raft mode must all come from `self.read.revision`, so they are
+        // replaced below if this reply has another revision.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
         let oldest_allowed = self.earlier.revision.unwrap_or(0);
@@ -308,9 +314,11 @@ impl LazyKeyValueSnapshot {
         Ok(values)
     }
 
-    /// Returns the values of `selection` that the previous snapshot has read. This is the fallback
-    /// when the node lags behind this snapshot's revision. Fails with the error `behind` if the
-    /// previous snapshot lacks those keys, or is at another revision.
+    /// Returns the values of `selection` from the previous round of reading. Use this when a
+    /// lagging node has answered with older data than was seen then.
+    ///
+    /// Fails with the error `behind` if those saved values can't be used. They must include
+    /// `selection`, and have the same revision as the other keys of this round.
     fn earlier_values(&self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
             let message = "the node has older keys than those that were read before";
@@ -359,21 +367,21 @@ impl LazyKeyValueSnapshot {
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
         let mut items = Vec::new();
-        // Once the snapshot has a revision, the node only needs to have reached that revision. So
-        // use a session read, which spares the node a round trip to the Raft leader.
+        // The first read has fixed the revision at which all keys in raft mode are wanted. Any node
+        // that has reached this revision can serve them. So use a session read, which saves a round
+        // trip to the Raft leader.
         let min_revision = self.read.revision.filter(|_| self.freshness != Some(Read::Stale));
         let read = if min_revision.is_some() { Some(Read::Session) } else { self.freshness };
         self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);
+            // Decide whether to add this page's revision to `revisions`, the Raft revisions read.
             let counts = match header.mode {
-                // Record the revision of the first page only. If all keys of a paginated list are
-                // in raft mode, its later pages are read at that same revision.
+                // All keys are in raft mode, so later pages have the same revision as the first.
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
-                // The listed keys are in several replication modes, so each page is read at its own
-                // revision. Record it if the reply has a Raft term, which marks it as a Raft
-                // revision.
+                // The keys are in mixed replication modes, so each page has its own revision. It is
+                // a Raft revision only if the reply has a Raft term.
                 None => header.term.is_some(),
             };
             revisions.extend(header.revision.filter(|_| counts));
@@ -401,8 +409,8 @@ fn pairs(items: Vec<Item>) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
     items.into_iter().map(|item| answer::of(&item).map(|value| (item.key, value))).collect()
 }
 
-/// Returns who lacks the permission in a `denied` error: the role on an agent, otherwise "this
-/// user".
+/// Returns whom to name in a message about the permission error `denial`. Normally that is "this
+/// user". If the error says that an agent's role lacks the permission, it is that role.
 pub(super) fn denied_party(denial: &CliError) -> &str {
     let subject = denial.message.split_once(" lacks the right ").map(|(subject, _)| subject);
     subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")

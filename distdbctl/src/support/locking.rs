@@ -93,7 +93,8 @@ impl AcquiredLock {
     }
 }
 
-/// Acquires the lock, and holds it while the command runs, or without one until stdin ends.
+/// Acquires the lock, and holds it while `command` runs. If `command` is empty, holds the lock
+/// until stdin ends.
 pub(crate) fn hold(
     globals: &GlobalFlags,
     spec: LockSpec,

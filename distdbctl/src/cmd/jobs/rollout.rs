@@ -40,9 +40,9 @@ pub(crate) fn show(
     let mut reader = RolloutReader::open(&mut CliNodeClient::lasting(globals)?, &args.name)?;
     reader.warn_of_prefixes(output);
     let mut report = reader.read(true)?;
-    // `is_excusing` means that all processes that still run with old keys are unhealthy. They are
-    // ignored, and the rollout counts as complete, unless one of them begins to restart within
-    // `QUEUE_TIME`. Poll until that is decided.
+    // If only unhealthy processes still have the old configuration, the outcome is about to be
+    // decided. Either one of them begins a restart within `QUEUE_TIME`, or the rollout counts as
+    // complete without them. Poll until then.
     let give_up_at = Instant::now() + QUEUE_TIME + FINAL_POLL;
     while report.is_excusing && Instant::now() < give_up_at {
         thread::sleep(FINAL_POLL);

@@ -47,7 +47,7 @@ fn number(bare: &str) -> Option<String> {
             return number.ok().map(|number| format!("{sign}{number}"));
         }
     }
-    // An underscore must be between digits. Text such as `2_e4` is a word in every format.
+    // An underscore must be between digits. Neither TOML nor YAML reads `2_e4` as a number.
     let is_stray =
         |pair: &[u8]| matches!(pair, [b'_', byte] | [byte, b'_'] if !byte.is_ascii_digit());
     if body.as_bytes().windows(2).any(is_stray) {

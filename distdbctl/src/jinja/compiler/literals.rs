@@ -21,8 +21,9 @@ const VARIABLE: &str = "__distdb_literal_";
 /// expression such as `"4" > 100` into a constant, by rules that differ from Python's.
 #[derive(Debug, Default)]
 pub(crate) struct ExtractedJinjaLiterals {
-    /// The template's source with a placeholder variable for each literal. Line numbers are the
-    /// same as in the original.
+    /// The template's source, with each string or number literal replaced by a placeholder
+    /// variable. That keeps MiniJinja from folding constants by rules that differ from Python's.
+    /// Line numbers are unchanged.
     pub(crate) source: String,
     values: Vec<Value>,
     pub(crate) arguments: Vec<JinjaLiteralArgument>,
@@ -90,7 +91,8 @@ impl ExtractedJinjaLiterals {
         Ok(literals)
     }
 
-    /// Returns the value of the literal that `variable` replaces, or `None` for any other variable.
+    /// Looks up the literal that was hidden from MiniJinja's compiler behind the placeholder
+    /// `variable`. Returns `None` if `variable` is not such a placeholder.
     pub(crate) fn value(&self, variable: &str) -> Option<&Value> {
         self.values.get(variable.strip_prefix(VARIABLE)?.parse::<usize>().ok()?)
     }

@@ -56,9 +56,9 @@ struct JinjaNameChecker<'a> {
     environment: &'a Environment<'a>,
     /// The names of the variables and macros that the template defines.
     own: BTreeSet<&'a str>,
-    /// The names that may be fields of the template's own objects: all its string literals, and the
-    /// fields that it assigns. Such a field may hold a macro, so `x.name()` is not reported as an
-    /// unknown method for these names.
+    /// The names for which `x.name()` is not reported as an unknown method, because `name` may be a
+    /// field that holds a macro. These are the fields that the template assigns, and all its string
+    /// literals. Any literal could name a field, as in `{"name": my_macro}`.
     fields: BTreeSet<&'a str>,
     /// The names whose existence the template tests, as in `"foo" is filter` or `"foo" is test`.
     /// Using such a filter or test is accepted even if it is unknown.
@@ -133,9 +133,9 @@ impl<'a> JinjaNameChecker<'a> {
         let mut used = BTreeMap::new();
         let mut guarded = BTreeSet::new();
         let mut loops = 0;
-        // The undefined variables that the template has read since it last printed something. If a
-        // condition, `is defined` or `default` follows, the template is taken to expect that they
-        // are undefined, and they get no warning.
+        // The undefined variables read since the template's last output. They get no warning if
+        // they turn out to feed a condition, `is defined` or `default`. The author then probably
+        // knows that they may be undefined.
         let mut recent = Vec::new();
         for (instruction, line) in program.instructions() {
             match *instruction {

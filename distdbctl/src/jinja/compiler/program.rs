@@ -44,10 +44,11 @@ impl<'a> CompiledTemplate<'a> {
         })
     }
 
-    /// Turns each `a[b]` of the compiled template back into a plain lookup, without distdb's added
-    /// check of its operands. A failed template is run again in this form, because only then can
-    /// MiniJinja's error name the undefined value. It finds the name in the preceding instructions,
-    /// and the jump to a check hides them.
+    /// Removes the run-time checks that distdb has added to each `a[b]` in the template.
+    ///
+    /// A failed template is run again in this form, to get a better error message. MiniJinja can
+    /// name the undefined value in its message only if no check stands between that value and the
+    /// lookup.
     pub(crate) fn without_index_checks(mut self) -> Self {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
@@ -81,9 +82,9 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     // End the compiled template with a jump past the end. The loop below appends run-time checks
     // after this point, and execution must not fall through into them.
     let end = code.add(Instruction::Jump(u32::MAX));
-    // Find out whether the template can mark text as safe for HTML. Only then can Jinja2's `+`
-    // escape an operand, which needs a run-time check. Otherwise omit the check, because it counts
-    // against the template's limit on evaluation steps.
+    // Find out whether the template uses any filter that marks text as safe for HTML. In Jinja2,
+    // `safe_text + other` silently escapes `other`, so each `+` then needs a run-time check. Other
+    // templates skip that check, because it counts against their limit on evaluation steps.
     let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
     let has_markup = literals
         .arguments
@@ -122,9 +123,11 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     }
 }
 
-/// Whether the `a[b]` at instruction `at` surely means the same in MiniJinja as in Python, and so
-/// needs no run-time check. That holds if `b` is an integer literal, or a string literal other than
-/// a dict method's name, such as `"items"`.
+/// Whether the `a[b]` at instruction `at` surely means the same in MiniJinja as in Jinja2, and so
+/// needs no run-time check.
+///
+/// That holds if `b` is an integer or string literal, except for the name of a dict method. In
+/// Jinja2, `a["items"]` returns the method `items` if `a` has no such field.
 fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
     let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);

@@ -27,16 +27,17 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
-    /// The cleanup instructions that a template's `break` or `continue` must run, last first. They
-    /// close the scopes, such as `with` blocks, that are open inside the innermost loop.
+    /// The instructions that a `break` or `continue` must run first, in reverse order. They close
+    /// the scopes, such as `with` blocks, that are open inside the innermost loop.
     ///
-    /// A `Return` entry is only a marker: in the `else` branch of a recursive loop, it makes
-    /// `break` and `continue` an error.
+    /// A `Return` in this list is never run. It means that `break` and `continue` are not supported
+    /// here.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
-    /// The local variables that the statements around the current one may set. A nested
-    /// `{% block %}` that reads one of them is refused.
+    /// The variables that enclosing statements, such as a `for` loop, may set. A `{% block %}` that
+    /// reads one of them is refused, because it would see the variable in MiniJinja but not in
+    /// Jinja2.
     locals: Vec<&'a str>,
     /// The positions of emitted instructions that must not run. MiniJinja's code generator can't
     /// remove an instruction, so they are overwritten with no-ops at the end.
@@ -236,13 +237,11 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Compiles a `for` loop that is recursive, or whose `if` condition reads a field that its body
-    /// sets. The condition is evaluated just before each iteration, rather than for all items
-    /// first.
+    /// Compiles a `for` loop so that its `if` condition is evaluated just before each iteration,
+    /// rather than for all items first.
     ///
-    /// The condition and the `else` branch are emitted between `PushLoop` and `PopLoopFrame`,
-    /// because a recursive call runs only that range. While the loop runs, a boolean on the VM's
-    /// stack says whether `else` will run.
+    /// That is needed if the body sets a field that the condition reads, because one iteration can
+    /// then affect the next. Recursive loops are compiled this way too.
     fn stepwise_loop(
         &mut self,
         for_loop: &ForLoop<'a>,
@@ -256,9 +255,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         if let Some(condition) = early.filter(|_| is_counted) {
             self.select(&for_loop.target, condition);
         }
-        // Save the current values of the variables that the loop assigns, because each level of a
-        // recursive loop must start with them. They go into a hidden template variable. Its name,
-        // `saved`, is the loop's source text, which can't collide with a real name.
+        // Each level of a recursive loop must start with the variables' values from before the
+        // loop. So save those values in a hidden template variable. Name that variable after the
+        // loop's whole source text, which can't collide with a real name.
         let saved = &self.source[span.start_offset as usize..span.end_offset as usize];
         let mut names = assigned(body);
         names.extend(assigned(&compiled(|code| code.compile_assignment(&for_loop.target))));
@@ -269,6 +268,9 @@ impl<'a> JinjaStatementCompiler<'a> {
             values.into_iter().chain(names.iter().copied().map(StoreLocal)).chain([outer_loop])
         };
         let flags = HAS_VARIABLE | if for_loop.recursive { RECURSIVE } else { 0 };
+        // A recursive call runs only the instructions from `PushLoop` to `PopLoopFrame`. So the
+        // condition and the `else` branch must be emitted in between. The boolean stays on the
+        // stack during the loop, and says whether `else` will run.
         self.add([Instruction::PushLoop(flags), LoadConst(true.into())]);
         self.unwanted.push(self.code.next_instruction());
         self.code.start_for_loop(true, false);

@@ -46,8 +46,9 @@ pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
     Ok(result.as_str().map(|text| Value::from_safe_string(text.to_owned())).unwrap_or(result))
 }
 
-/// Fails if `origin` is marked as safe for HTML, and `added` has unmarked text with characters such
-/// as `<`. Jinja2 would silently escape those when it combines the values.
+/// Refuses to combine text that is marked as safe for HTML (`origin`) with plain text that contains
+/// characters such as `<` (`added`). Jinja2 would silently escape those characters, which the
+/// template's author is unlikely to want.
 pub(crate) fn check_added(origin: &Value, added: &[Value]) -> Result<(), Error> {
     if origin.is_safe() && added.iter().any(needs_escaping) {
         return Err(invalid(

@@ -60,9 +60,9 @@ impl RegexSearch {
             start = whole.end();
             if whole.is_empty() {
                 let Some(next) = self.text[start..].chars().next() else { break };
-                // After an empty match, this loop advances by one character. Python first looks for
-                // a non-empty match at the same position. Refuse patterns with `|` or lazy
-                // repetition, because they could have such a second match.
+                // The match was empty, and the search will skip to the next character. Python would
+                // instead retry here for a non-empty match. The results can differ only if the
+                // pattern has `|` or lazy repetition, so refuse such patterns.
                 if ["|", "*?", "??", "}?"]
                     .iter()
                     .any(|operator| self.regex.as_str().contains(operator))

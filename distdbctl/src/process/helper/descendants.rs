@@ -65,8 +65,9 @@ pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
 }
 
 /// Returns the descendants of this process that belong to the user's command, including zombies.
-/// That is all but the processes in `bystanders`, distdbctl's own helper processes, and their
-/// descendants. If this process has no children, /proc is not read.
+///
+/// Two groups are left out, each with its descendants: the processes in `bystanders`, and
+/// distdbctl's own helper processes. If this process has no children, /proc is not read.
 pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
     if !has_children() {
         return Vec::new();

@@ -100,8 +100,9 @@ impl GuardProcessReport {
     }
 }
 
-/// The main function of the guard process. It starts the user's command `words`, and supervises it
-/// and its descendants until they have ended or are allowed to keep running.
+/// The main function of the guard process: starts the user's command `words`, and supervises it.
+/// Returns once the command has ended and its leftover processes have been dealt with, by the rules
+/// in the module `stopping`.
 pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExitCode {
     if BootClockInstant::now() >= settings.run.deadlines.kill_at {
         // The lease's deadline has already passed, because the parent `distdbctl` was paused. Don't
@@ -145,13 +146,13 @@ impl GuardProcess {
             let _ = close(fd);
         }
         if settings.run.setup.shares_group {
-            // The command stays in distdbctl's process group, and this guard process, its parent,
-            // leaves that group. Use a new session, not just a new group.
+            // Move this guard process out of the process group that it shares with distdbctl and
+            // the command. Start a new session, because a new group alone would break Ctrl-Z.
             //
-            // The kernel ignores Ctrl-Z for an orphaned process group: one in which no member has a
-            // parent in another group of the same session. No shell could resume such a group. A
-            // guard in the same session would defeat this protection, and Ctrl-Z could suspend the
-            // command for good.
+            // Suppose distdbctl runs without a shell that could resume it. The kernel then
+            // considers its group orphaned, and ignores Ctrl-Z. But a group is not orphaned if a
+            // member has a parent elsewhere in the same session. The guard would be such a parent,
+            // so Ctrl-Z could suspend the command for good.
             setsid()?;
         }
         report(&reports, &GuardProcessReport::Started(run.command_pid().as_raw()));

@@ -19,7 +19,8 @@ pub(crate) struct KeyCopy {
 }
 
 impl KeyCopy {
-    /// Whether the copy includes `selection`, either by itself or as part of a prefix.
+    /// Whether this cache has all keys of `selection`. That holds if the same key or prefix was
+    /// read, or a prefix that contains it.
     pub(crate) fn covers(&self, selection: &Selection) -> bool {
         let name = name_of(selection);
         let is_above = |other: &Selection| {

@@ -21,14 +21,15 @@ use crate::term::error::CliError;
 /// buffer, so sending can't deadlock with a node that waits for us to read its replies.
 const BATCH_MAX: usize = 80;
 
-/// Collects keys that will probably be needed, and reads them in advance.
+/// Fetches keys from the node in batches, before a template or command asks for them. This saves a
+/// round trip for each key.
 #[derive(Debug, Default)]
 pub(super) struct KeyPrefetcher {
     /// Every key that was ever passed to [`Self::expect`], so that none is queued twice.
     known: BTreeSet<Key>,
     expected: Vec<Key>,
-    /// Keys in raft mode that can't be prefetched yet. All such keys must be read at one revision,
-    /// and the first regular read of such a key has yet to fix that revision.
+    /// Keys in raft mode whose prefetch has to wait until a revision is chosen. They must all be
+    /// read at one revision, and the first ordinary read in raft mode chooses it.
     postponed: Vec<Key>,
     /// The prefetched items; `None` for a key that does not exist.
     fetched: BTreeMap<Key, Option<Item>>,
@@ -82,9 +83,10 @@ impl KeyPrefetcher {
         let mut of_other_revisions = Vec::new();
         for (key, header, item) in read_local(client, keys, None)? {
             if header.mode != Some(Mode::Raft) {
-                // The key is not in raft mode, so keep its value as it is. But don't trust "not
-                // found": the key may be moving to raft mode right now, and this stale read would
-                // miss it. A regular read fetches it later.
+                // A key outside raft mode needs no particular revision, so keep its value. But if
+                // it was not found, leave it to an ordinary read. Its prefix may be switching to
+                // raft mode right now, and a prefetch reads only the node's local state, which may
+                // miss the key.
                 if item.is_some() {
                     self.fetched.insert(key, item);
                 }

@@ -19,7 +19,8 @@ use crate::term::output::CliOutputStreams;
 /// How long to wait for a lock before telling the user who holds it.
 pub(crate) const NOTE_AFTER: Duration = Duration::from_millis(300);
 
-/// Tells a user who waits during an outage that the delay may not be caused by the lock's holder.
+/// The note for a user who is waiting for a lock while the lease can't be renewed. It points out
+/// that the wait may be due to an outage, rather than to a busy lock.
 pub(crate) const NOT_RENEWED_NOTE: &str =
     "still waiting, but the lease is not renewed; distdbctl explain shows why";
 
@@ -98,9 +99,9 @@ impl<'a> PendingLockClaim<'a> {
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
                 return Ok(LockClaimOutcome::Held(token));
             }
-            // If the lock is granted (`token` is set), too little of the lease is left to start the
-            // command. Wait for a renewal, but not for ever. If every keep-alive is confirmed too
-            // late, we would hold the lock without ever starting the command.
+            // If we get here with a `token`, the lock was granted, but the lease is too close to
+            // expiry to start the command. Wait for a renewal, but give up at a deadline. Otherwise
+            // slow keep-alives could make us hold the lock for ever without using it.
             if token.is_some()
                 && renew_by
                     .get_or_insert_with(|| self.held_lease.request_deadline())

@@ -24,8 +24,9 @@ use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The minimum timeout for revoking a lease, even if the lease is about to expire. It can be short,
-/// because a live node accepts a connection at once.
+/// The time allowed for connecting to a node to revoke a lease that is about to expire. A lease
+/// with more time left gets that time instead. This can be short, because a live node accepts a
+/// connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
 
 /// The least time allowed for granting a lease, however short the wait for the lock is.
@@ -171,7 +172,8 @@ impl HeldLease {
         self.keep_alive.reconnects()
     }
 
-    /// Returns a separate client that starts at the node through which the lease is renewed.
+    /// Returns a new client with its own connection. It first tries the node that currently renews
+    /// the lease.
     pub(crate) fn another_client(&self) -> CliNodeClient {
         self.client.another()
     }

@@ -28,9 +28,10 @@ pub(super) struct RenderOutputFile<'a> {
     /// The last known owner and mode of the output file. If someone deletes the file, `render`
     /// recreates it with these.
     seen: FilePermissions,
-    /// Whether the user's `--reload` command has to run: its last run failed, or new text was
-    /// written to a stream such as stdout. After a write to a regular file, the file
-    /// [`reload_marker`] records the pending reload instead.
+    /// Whether the user's `--reload` command still has to run. It is set when that command fails,
+    /// and when new text is written to a stream such as stdout.
+    ///
+    /// Regular files don't set it when written. They get a marker file on disk, [`reload_marker`].
     is_reload_due: bool,
     /// Whether the last run of the user's `--reload` command removed the output file, for example
     /// by moving it elsewhere.

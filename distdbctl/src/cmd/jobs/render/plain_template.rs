@@ -20,8 +20,9 @@ pub(super) struct PlainTemplate {
     /// The template, split at the start and end of each `{{#each PREFIX}}` block. A piece with
     /// `Some(prefix)` is the body of a block, and is repeated for each key with that prefix.
     runs: Vec<(Option<String>, Vec<TemplatePart>)>,
-    /// The `{{...}}` tags that look like another template language's syntax rather than a key or
-    /// prefix. Each has the error to report if no key matches it.
+    /// The `{{...}}` tags that are probably mistakes, because they resemble another template
+    /// language. Such a tag could still be an oddly named key or prefix. So each entry has that key
+    /// or prefix, and the error to report if it doesn't exist.
     suspect_tags: Vec<(Selection, String)>,
 }
 
@@ -82,9 +83,11 @@ impl PlainTemplate {
         }
     }
 
-    /// Adds the contents of one `{{...}}` tag to the template. If the tag looks like the syntax of
-    /// another template language, returns the key or prefix that it would read, and the error
-    /// message to show if no such key exists.
+    /// Adds one `{{...}}` tag to the template; `tag` is the text between the braces.
+    ///
+    /// Returns `Some` if the tag is probably a mistake, because it resembles another template
+    /// language. The caller saves the result for `check_suspect_tags`, which decides once the keys
+    /// have been read.
     fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
             ("/each", true) => self.runs.push((None, Vec::new())),
@@ -116,8 +119,10 @@ impl PlainTemplate {
         Ok(None)
     }
 
-    /// Fails if a `{{...}}` tag looks like another template language's syntax, and matches no key
-    /// in `values`. After one success, the tags count as intended, and later calls check nothing.
+    /// Reports a tag that was probably written for another template language. Such a tag is
+    /// accepted only if `values` has the key or prefix that it names.
+    ///
+    /// Once all tags have passed, they are known to be intended, so later calls check nothing.
     pub(super) fn check_suspect_tags(
         &mut self,
         values: &BTreeMap<Key, Vec<u8>>,

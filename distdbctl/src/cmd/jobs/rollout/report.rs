@@ -49,7 +49,8 @@ pub(super) struct RolloutReport {
     /// prefixes.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
-    /// Whether `ProgressLook::is_excusing` holds for any of the rollout's key prefixes.
+    /// Whether the rollout is waiting only for unhealthy processes, under at least one key prefix.
+    /// Unless one of them soon begins a restart, it will complete without them.
     #[serde(skip)]
     pub(super) is_excusing: bool,
     /// How long to wait before the next poll: the shortest wait that any key prefix needs.
@@ -64,9 +65,6 @@ pub(super) struct RolloutReader {
     first_records: RolloutRecords,
     /// For each key prefix that is rolled out: a reader of the rollout's state in the cluster, and
     /// the tracker of its progress.
-    ///
-    /// The prefixes are those that the rollout's processes report. If none does, the prefix comes
-    /// from the rollout's `good`, `trying` or `failed` record.
     stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
     opened_at: Instant,
 }
@@ -98,9 +96,9 @@ impl RolloutReader {
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
         let mut prefixes: BTreeSet<_> = processes.filter_map(|report| report.runs.prefix).collect();
         if prefixes.is_empty() {
-            // No process of the rollout has reported its key prefix. Take it from one of the
-            // records that name the `failed`, `trying` or `good` version of the keys. The prefix is
-            // valid even in a record that was copied from another cluster.
+            // No running process has reported which key prefix it uses. Fall back to the rollout's
+            // progress records, which also name the prefix. A record imported from another cluster
+            // will do: its revision is meaningless here, but its prefix is right.
             let prefix_in = |name| {
                 let item = items.iter().find(|item| part(item) == name)?;
                 records::parse::<RolloutRecord>(item)?.prefix

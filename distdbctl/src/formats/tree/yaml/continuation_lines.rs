@@ -4,8 +4,9 @@
 //! that they belong to. PyYAML and Compose accept any indentation, so many files have a `]`
 //! directly below its field name. Leading spaces on such a line are not part of any value.
 
-/// The most bytes of indentation that are added to a YAML text so that the parser accepts it.
-/// Without a limit, a deeply indented field with very many short lines could exhaust the memory.
+/// The YAML parser refuses lines inside brackets or quotes that are indented too little, so spaces
+/// are added first. This is the most that may be added in total. Without a limit, a deeply indented
+/// field with very many short lines could exhaust the memory.
 const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Adds indentation to the YAML lines that continue an open bracket or quote, because the parser

@@ -7,7 +7,8 @@ use crate::jinja::filters::{json, yaml};
 use crate::jinja::python::{self, is_list, is_map};
 use crate::jinja::range;
 
-/// The longest name of a map's field. A longer one would need YAML's syntax `? name`.
+/// The longest field name that the YAML filters accept. Ansible writes longer names in a different
+/// syntax, `? name`, which this writer does not implement.
 const NAME_BYTES_MAX: usize = 122;
 
 /// Implements the filters `to_yaml` and `to_nice_yaml`. `step` is the default for their argument
@@ -179,8 +180,8 @@ impl YamlWriter {
         self.is_in_margin = true;
     }
 
-    /// Writes `text` after a blank, unless the line is empty or ends with a blank or an opening
-    /// bracket.
+    /// Writes `text`, with a space before it if needed. No space is needed at the start of a line,
+    /// or after a space or an opening bracket.
     fn word(&mut self, text: &str) {
         if self.column > 0 && !self.text.ends_with([' ', '[', '{']) {
             self.put(" ");
