@@ -82,8 +82,8 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
 
 /// Runs a subcommand of `distdbctl conflicts` that was given on the command line.
 ///
-/// `distdbctl batch` bypasses this function. So it lacks `resolve --take`, and the warning about
-/// keys that the user may not read.
+/// `distdbctl batch` bypasses this function, so a batch supports neither `resolve --take` nor the
+/// warning about keys that the user may not read.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: ConflictsCommand,

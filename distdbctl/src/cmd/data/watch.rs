@@ -74,9 +74,9 @@ pub(crate) fn watch(
         }
         consumer.is_indivisible = false;
     }
-    // This watch reports only text keys, so warn the user if the range also has binary keys. The
-    // watch occupies `client`, so counting those takes a second connection. Skip that with
-    // `--host`, where each connection costs another ssh login.
+    // Without `--binary`, the watch omits binary keys, so warn the user if the range has any. The
+    // watch occupies `client`, so counting them takes a second connection. Skip that with `--host`,
+    // where each connection costs another ssh login.
     let other = globals.host.is_none().then(|| client.another());
     let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
         .map_err(|error| if is_initial { with_initial_hint(error) } else { error })?;

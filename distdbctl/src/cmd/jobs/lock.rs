@@ -56,8 +56,8 @@ impl LockArgs {
         self.has_no_holder() && !self.asks_for_list()
     }
 
-    /// Whether the user gave neither a command nor a `--lease` to hold the lock for. `lock` then
-    /// keeps the lock until stdin ends.
+    /// Whether the user gave neither a command nor a `--lease` to hold the lock for, so that `lock`
+    /// would keep the lock until stdin ends.
     fn has_no_holder(&self) -> bool {
         self.command.is_empty() && self.line.is_none() && self.lease.is_none()
     }

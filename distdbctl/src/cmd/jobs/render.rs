@@ -110,9 +110,9 @@ impl RenderLoop<'_> {
                 }
             }
             let is_restored = self.target.restore(self.source.mode(), output);
-            // Two cases need a render without any change. One is a retry whose time has come. The
-            // other is the first render, if the user allows stale data. It must not wait for the
-            // watches to start, because they need a quorum.
+            // Render even without a change if it is time for a retry. Also do the first render at
+            // once if the user allows stale data. Normally it waits for the watches to start, which
+            // needs a quorum.
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now())
                 || self.is_first && self.args.first_read.may_be_stale();
             if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {

@@ -139,8 +139,8 @@ impl<'a> WatchChangeConsumer<'a> {
 /// The decision to end the watch, after a run of the user's command.
 struct StopWatchDelivery {
     end: ProcessTermination,
-    /// Whether the last change passed to the user's command counts as done. If `false`, a resumed
-    /// watch delivers it again.
+    /// Whether the changes passed to the last run of the user's command count as done. If `false`,
+    /// a resumed watch delivers them again.
     is_handled: bool,
 }
 

@@ -48,8 +48,8 @@ pub(super) struct ProcessFacts<'a> {
     pub(super) token: Option<u64>,
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
     /// Why the newest settings can't be turned into environment variables, if so. This process then
-    /// stops the rollout without trying them. Only a process with a healthy command may stop a
-    /// rollout, so all others have `None` here.
+    /// stops the rollout without trying them. Always `None` unless this process's command is
+    /// healthy.
     pub(super) objection: Option<String>,
     /// Whether this process's command has been healthy with the newest settings for long enough
     /// that the rollout may mark them as `good`.

@@ -65,8 +65,8 @@ pub(super) struct RolloutMachine {
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// An exit of the command before this time counts as a failed startup. `None` means that the
-    /// time is not set yet, so any exit counts.
+    /// An exit of the command before this time counts as a failed startup. It is `None` until the
+    /// command's health is first known, and any exit counts then.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
@@ -425,8 +425,8 @@ impl RolloutMachine {
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
         let mut records = RolloutRecords { trying, ..self.view.records().clone() };
-        // Make sure that some settings are marked as known to work (`good`). Otherwise a process
-        // that starts during this restart would use the untested new ones.
+        // If no settings are marked as known to work (`good`), try to mark this process's own. A
+        // process that starts during this restart would otherwise use the untested new ones.
         if records.good.is_none() && self.was_own_good {
             records.good = Some(self.own.to_record());
         }
@@ -487,8 +487,8 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                // Keep the rollout's lock until the service's health is known. Don't wait for a
-                // service that was already unhealthy and rolled back: its check may be slow.
+                // Keep the rollout's lock until the service's health is known. Don't wait if it was
+                // already unhealthy and has rolled back: its slow check would block the others.
                 let postponed = self.postponed.as_ref();
                 let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
                 let is_unproven = self.is_running() && !has_verdict && !was_sick;
@@ -506,8 +506,8 @@ impl RolloutMachine {
         }
     }
 
-    /// Returns until when to wait for the command's exit code, after a stop signal during a
-    /// restart. systemd also sends that signal after an OOM kill, which only the exit code reveals.
+    /// Returns the deadline for the command's exit code, if a stop signal came while trying new
+    /// settings. systemd also sends that signal after an OOM kill, which only the exit code shows.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -583,8 +583,8 @@ impl RolloutMachine {
 
     fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
         let is_signalled = self.signalled_at.is_some();
-        // After a stop signal, only death by SIGKILL is a failure: systemd also stops the unit
-        // after an OOM kill. During a restart it is not, as this process may have sent it.
+        // After a stop signal, only death by SIGKILL is a failure, as it may be an OOM kill. Ignore
+        // it while `exec` is restarting the command, because `exec` may have sent it.
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;

@@ -20,8 +20,8 @@ pub(super) enum TurnPhase {
     /// is about to try the new settings.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
-    /// The restart has succeeded or failed, but the rollout's lock is still held. It is released
-    /// once the result is stored and, normally, the service's health is known.
+    /// The restart has succeeded, failed or been cancelled, but the rollout's lock is still held.
+    /// It is released once the result is stored and, normally, the service's health is known.
     Closing,
 }
 
@@ -30,8 +30,7 @@ pub(super) enum CommandPhase {
     Running,
     Restarting,
     /// The user's command failed at startup, and newer settings may repair it. Until this deadline,
-    /// `exec` waits for a fresh read of the settings to retry with. This implements [rule
-    /// 1](super::super) of a rollout.
+    /// `exec` waits for a fresh read of the settings to retry with ([rule 1](super::super)).
     AwaitingRepair(Time),
     /// The user's command has exited. If the result of a restart has yet to be stored in the
     /// cluster, `exec` stays alive for that until this deadline.

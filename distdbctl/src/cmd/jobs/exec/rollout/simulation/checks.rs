@@ -15,9 +15,9 @@ use crate::support::rollout::records::{RolloutRecord, StoredRecords};
 /// the cluster. This leaves time to repeat a request that timed out.
 const RECORDING_MAX: Duration = Duration::from_secs(9);
 
-/// How long an already unhealthy service needs to pass its health check after a restart with new
-/// settings. Its failure can't stop the rollout, so waiting for the full `--min-healthy` would be
-/// pointless. The simulation fails if a process keeps checking well beyond this time.
+/// A process that was already unhealthy must accept new settings once its health check has passed
+/// for this long. Its failure can't stop the rollout, so waiting for the full `--min-healthy` would
+/// be pointless.
 const HARMLESS_TURN_MAX: Duration = Duration::from_secs(3);
 
 /// The longest delay that the simulation allows between acquiring the rollout's lock and restarting
@@ -34,10 +34,11 @@ pub(super) struct PropertyChecker {
     /// status report.
     pub(super) reported_states: BTreeMap<String, ModelSettings>,
     /// The machines whose command exited with code 0 during startup. That counts as a crash loop,
-    /// so the machine's next start must use the newest settings.
+    /// so the machine's next start must use the newest settings, unless those are invalid or have
+    /// failed.
     ///
-    /// The value is the rollout's record of known-good settings at that time. The check is skipped
-    /// if that record has changed since.
+    /// The value is the rollout's record of known-good settings when that command started. The
+    /// check is skipped if that record has changed since.
     quiet_exits: BTreeMap<usize, RolloutRecord>,
     /// When the simulated cluster was last rebuilt, or restored from a backup.
     replaced_at: Option<Time>,
@@ -74,8 +75,8 @@ pub(super) struct ObservedProcess {
     /// Settings that have failed in this process, which it has yet to mark as `failed` in the
     /// store, and the time of the failure.
     failure: Option<(ModelSettings, Time)>,
-    /// Whether the command failed at its first start, before any health check passed. The
-    /// simulation treats that as a crash loop, until this process restarts the command.
+    /// Whether the command exited at its first start, before its health was known. The simulation
+    /// treats that as a crash loop, until this process restarts the command.
     is_looping: bool,
     has_exited_with_zero: bool,
     good_at_start: Option<RolloutRecord>,

@@ -103,9 +103,9 @@ pub(super) struct SimulatedFleet {
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
     pub(super) waiter: Option<SimulatedWaiter>,
-    /// When the rollout's lock was last in use. The simulation asserts that `wait rollout` keeps
-    /// waiting for a while after that time. Very brief uses are not recorded, because
-    /// `wait rollout` only polls, and can't be required to notice them.
+    /// When the rollout's lock was last in use. After that time, `wait rollout` must wait a while
+    /// before it ignores an unhealthy process with old settings. Very brief uses are not recorded,
+    /// because `wait rollout` only polls the lock, and could miss them.
     pub(super) lock_busy_at: Time,
     lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
@@ -515,9 +515,8 @@ impl SimulatedFleet {
         for at in 0..self.machines.len() {
             let process = self.machines[at].process.as_mut();
             if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
-                // Replace the request's fencing token with a dummy. The rebuilt cluster may issue
-                // the same token to another process, and the `Loss` event below must not apply to
-                // that process.
+                // Replace the lost request's fencing token with a dummy. The new cluster may issue
+                // the same token to another process, and the two requests must not be confused.
                 *claim = u64::MAX - at as u64;
                 let loss = MachineOccurrence::Loss(*claim);
                 self.soon(at, loss);
