@@ -42,8 +42,8 @@ pub(crate) const WINDOW: usize = 256;
 /// How long a pipeline waits to learn whether one more request was sent, after it finds stdout
 /// closed.
 ///
-/// The sending thread runs ahead of the output, so it may just be sending a write. The error about
-/// the closed stdout must then warn that this write may have been applied.
+/// The sending thread runs ahead of the output, so it may already be sending a write. The error
+/// about the closed stdout must then warn that this write may have been applied.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// The input of a pipeline: a file or stdin.

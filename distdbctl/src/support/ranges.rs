@@ -95,8 +95,7 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     PreparedRequest::trying(Request::Transact(transaction), keeping_put_output)
 }
 
-/// Sends a put that is meant to keep the key's lease. The caller sets `put.lease` to that lease, if
-/// there is one.
+/// Sends a put whose `put.lease`, if set, may be the lease that the key already has.
 ///
 /// Only a lease's owner may attach it, so the node denies the put if the lease is another user's.
 /// The put is then retried with `keep_lease`, which anybody may use. That is not the first choice,

@@ -18,8 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A deletion of several keys in raft mode. If it overflows the node's revision history, `revert`
 /// can't undo it.
 ///
-/// Deletions compare by their number of keys, so that `distdbctl batch` can check only its largest
-/// one for this.
+/// Deletions are ordered by their number of keys, because `distdbctl batch` checks only its largest
+/// deletion for an overflow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BulkDeletion {
     deleted: u64,

@@ -26,7 +26,7 @@ pub(crate) struct SshLoginsState {
     /// How many of this process's ssh connections have hung.
     ///
     /// A hang suggests that the host is gone. So later logins get a time limit, and the other
-    /// connections are distrusted until they receive data again.
+    /// connections count as hung too, until they receive data again.
     pub(crate) hangs: u32,
 }
 

@@ -12,9 +12,9 @@ use serde::de::DeserializeOwned;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The errors with which a cluster rejects an unlogged lease as too new a feature. Either the
-/// cluster's upgrade is not finalized, or the daemon is an older release. An unlogged lease is one
-/// whose renewals bypass the Raft log.
+/// The errors with which a cluster rejects an unlogged lease, one whose renewals bypass the Raft
+/// log. They mean that the cluster's upgrade is not finalized, or that the daemon is an older
+/// release.
 const TOO_NEW: [CliErrorCode; 2] =
     [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
 

@@ -79,8 +79,9 @@ pub(crate) struct ProgressTracker {
     /// configuration's revision and the restart in progress, if any, as of the last poll.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// When the rollout became finished, except perhaps for unhealthy processes. `None` while a
-    /// restart is running or queued, or another process still uses an old configuration.
+    /// Since when the rollout has been finished, except perhaps for unhealthy processes. `None`
+    /// while, for example, a restart is running or queued, or a healthy process still uses an old
+    /// configuration.
     ///
     /// Unhealthy processes get `QUEUE_TIME` from this moment to begin their restart. After that,
     /// the rollout counts as complete without them.

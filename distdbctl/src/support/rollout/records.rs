@@ -251,9 +251,8 @@ impl HostCrashes {
     /// Whether the `exec` process that stored this crash count is known to have exited. That can be
     /// checked only within the same boot and pid namespace.
     ///
-    /// A new `exec` process continues counting from the stored number only in that case. The count
-    /// could otherwise belong to another running service, or to another machine with the same host
-    /// name.
+    /// A new `exec` process may take over the count only if this returns `true`. The count could
+    /// otherwise belong to another running service, or to another machine with the same host name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
     }

@@ -60,8 +60,8 @@ impl RolloutView {
     }
 
     /// Whether a starting process may assume that the current configuration works, and mark it as
-    /// working. That requires that no configuration is marked as working yet, and that the current
-    /// one has not failed.
+    /// working. It may if no working configuration is known (none is recorded, or compaction has
+    /// discarded it), and the current one has not failed.
     pub(crate) fn accepts_any_start(&self) -> bool {
         self.good.is_none() && self.halt().is_none()
     }

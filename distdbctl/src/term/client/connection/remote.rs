@@ -32,7 +32,7 @@ pub(crate) enum SshBridgeGreeting {
 
 /// How long an ssh login may take before it is abandoned.
 ///
-/// If a connection attempt times out sooner, its login keeps running, and the next attempt
+/// If an attempt to reconnect times out sooner, its login keeps running, and the next attempt
 /// continues it. An attempt with a longer timeout may exceed this limit, but only while no ssh
 /// connection has hung.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);

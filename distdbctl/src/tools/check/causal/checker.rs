@@ -195,9 +195,9 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // With `past`, check only one write per client: the latest that the reader must have
-            // seen. The client's earlier writes need no check here. It read the key just before
-            // that write, and they were checked against that read.
+            // If the reader's vector clock `past` is given, check only one write per client: the
+            // latest that the reader must have seen. That client read the key just before this
+            // write, and its earlier writes were checked against that read.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
