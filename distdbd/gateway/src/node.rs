@@ -332,8 +332,8 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    // Rule out `Denied` first, only to avoid a side effect: `Status::from` logs every denial as a
-    // warning.
+    // Rule out `Denied` first, only to avoid a side effect: `Status::from` would log a warning for
+    // it.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 

@@ -62,10 +62,10 @@ const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
 /// The HTTP/2 flow-control window of a whole connection.
 ///
-/// `h2` closes a connection that has too many small unread frames: one per 512 bytes of this
-/// window, or about 262,000. One stream can't get there, because its own window is full after
-/// 35,000 lease renewals, or 105,000 empty messages. So a burst of small messages merely makes the
-/// client wait.
+/// It is this large because `h2` closes a connection that has more than one small unread frame per
+/// 512 bytes of this window, or about 262,000. A stream's own window is full sooner, after 35,000
+/// lease renewals or 105,000 empty messages. So a burst of small messages merely makes the client
+/// wait.
 const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
 /// The memory limit for the unsent messages of all streaming calls. Above it, streams produce no

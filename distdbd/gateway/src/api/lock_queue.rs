@@ -70,8 +70,8 @@ impl LockClaim {
     /// the lock. Returns the header of the read that showed this, or `None` if the entry's key was
     /// deleted.
     ///
-    /// Dropping the future removes the entry from the queue, unless an earlier call may already
-    /// hold the lock with it.
+    /// Dropping the future while it waits removes the entry from the queue, unless an earlier call
+    /// created the entry or the gateway is stopping.
     pub(super) async fn wait(
         &self,
         context: &CallContext,

@@ -73,8 +73,8 @@ impl WatchFeedPool {
         self.open().inspect(|feed| shared.push(Arc::downgrade(feed)))
     }
 
-    /// Opens a new connection to the daemon for watches. It is not added to the pool of shared
-    /// connections, so only the caller uses it.
+    /// Opens a new connection to the daemon for watches, without adding it to the pool of
+    /// connections that client streams share.
     pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
         let (lines, writer) = NodeLineReader::open(&self.config, &mut 0)?;
         let id = WatchFeedId(self.last_id.fetch_add(1, Ordering::Relaxed));

@@ -41,8 +41,8 @@ impl ExpectedWatchWrites {
         known
     }
 
-    /// Whether this watch event matches one of the test's writes. A `value` of `None` stands for a
-    /// deletion.
+    /// Whether the watch event with this `revision`, `key` and `value` matches a write that a test
+    /// client has sent. A `value` of `None` stands for a deletion.
     fn explains(&self, revision: u64, key: &Key, value: Option<&String>) -> bool {
         if let Some((written_key, stored)) = self.acknowledged.get(&revision) {
             return written_key == key && stored.as_ref() == value;

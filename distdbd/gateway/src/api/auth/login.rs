@@ -105,9 +105,9 @@ impl AdmittedLogin {
         let used_salt = salt.clone();
         let (hash, digests) = match digests.hash() {
             Some(hash) => (hash, digests),
-            // No recent login has used this password, so run bcrypt on a worker thread. A
-            // concurrent login may cache the result while this one waits for the thread. So look in
-            // the cache (`digests.hash()`) again first.
+            // The password's hash is not cached, so run bcrypt on a worker thread. A concurrent
+            // login may cache the hash while this one waits for the thread, so check the cache
+            // again first.
             None => {
                 let compute = move || password::hash_like(&password, salt.as_deref());
                 run_on_hash_thread(move || (digests.hash().unwrap_or_else(compute), digests))

@@ -21,10 +21,7 @@ const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest that the rate limit on password guesses may delay a login. A login that would wait
-/// longer is refused.
-///
-/// A client that tries one password at a time never waits this long. Only concurrent attempts do,
-/// because their delays add up.
+/// longer is refused. Only concurrent attempts can reach this limit, because their delays add up.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
