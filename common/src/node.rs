@@ -237,9 +237,8 @@ pub struct Node {
     /// A change of a prefix's replication mode that this node is about to confirm. By confirming,
     /// the node declares that it has no keys with that prefix.
     ///
-    /// The deletions of such keys must be on disk first, or a crash could bring the keys back. The
-    /// pair is
-    /// `(Raft index of the change, position up to which causal mode's log must be on disk)`.
+    /// The pair is `(Raft index of the change, position in causal mode's log)`. The confirmation
+    /// waits until that position is on disk, or a crash could bring deleted keys back.
     empty_mode_change: Option<(u64, u64)>,
     /// The log entry of the last Raft configuration whose members were passed to causal mode. If
     /// the current configuration has another id, causal mode's member list needs updating.

@@ -53,8 +53,8 @@ const LONG_REVISION_MIN: u64 = 1_000_000_000_000_000;
 /// the wall clock.
 const GAP_MIN: u64 = 1_000_000;
 
-/// If no key changes for this many revisions, nodes assume that a restore or a recovery skipped
-/// them.
+/// Nodes assume that a restore or a recovery skipped a revision if the next change of a key is at
+/// least this many revisions later.
 ///
 /// Normally the wall clock decides how many revisions are skipped. If the clock is wrong, a fixed
 /// number is used. That number is at least twice this one, so that the skip is recognised.
@@ -110,8 +110,8 @@ pub fn wait_for_gap(reached: u64, unix_us: u64) -> Duration {
 /// normally `unix_us`, the Unix time in microseconds.
 ///
 /// If that time is implausible or below `least`, the result is `least` plus a pseudo-random offset.
-/// A later restore may then pick a lower index, which is harmless. Lease ids are derived from the
-/// index, but they only have to be unique, not ascending.
+/// So the index may be ahead of the clock. The lease ids that are derived from it allow that:
+/// unlike revisions, they only have to be unique, not ascending.
 pub fn index_from(least: u64, unix_us: u64) -> u64 {
     let is_usable = unix_us >= least && PLAUSIBLE_US.contains(&unix_us);
     if is_usable { unix_us } else { least + unix_us % FIXED_GAP_MIN }
@@ -128,8 +128,8 @@ pub(super) struct UnchangedRun {
 }
 
 impl UnchangedRun {
-    /// Guesses whether `revision` never existed, because a restore or a recovery skipped it. The
-    /// evidence is a long stretch of revisions in which no key changed.
+    /// Guesses whether a restore or a recovery skipped `revision`. The evidence is a long stretch
+    /// of revisions in which no key changed.
     ///
     /// Lock requests also use up revisions without changing keys, so very many of them cause a
     /// false positive. A client that reads at such a revision then starts over needlessly.

@@ -89,10 +89,10 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // Estimate the total size of the next Raft and causal snapshots. `input` is the size of the
-        // message that the node is about to handle. Count it too, because it may be a peer's causal
-        // write, which nobody has checked for space. For Raft writes, the leader checks before it
-        // proposes them.
+        // Estimate the total size of the next Raft and causal snapshots. If causal mode has keys,
+        // add `input`, the size of the message that the node is about to handle. It may be a peer's
+        // causal write, which arrives without a check for space. Raft writes need no such margin:
+        // the leader checks for space before it proposes them.
         let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))

@@ -77,9 +77,8 @@ impl HistoryChangeLocation {
 
     /// Whether a lookup by key would miss this change unless it is indexed.
     ///
-    /// Without the index, a lookup tries two things. It scans the first [`SEARCHED_MAX`] changes of
-    /// the revision. Then it binary-searches the revision's first stretch of ascending keys (`run`
-    /// 0).
+    /// Without the index, a lookup searches only the revision's first [`SEARCHED_MAX`] changes, and
+    /// its first stretch of ascending keys (`run == 0`).
     pub(super) fn is_hard_to_find(self) -> bool {
         self.run > 0 && self.rank >= SEARCHED_MAX
     }

@@ -358,11 +358,11 @@ fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a
     })
 }
 
-/// Whether `step` can fail after earlier steps of its transaction have run. Only a put that needs
-/// neither a lease nor the key's old item is sure to succeed.
+/// Whether `step` can fail after earlier steps of its transaction have run. Puts are validated in
+/// advance, but only one that needs neither a lease nor the key's old item is sure to succeed.
 ///
-/// Checking a put's lease in advance is not enough. A put with a TTL creates a lease that ends when
-/// its key is deleted. An earlier step may delete that key.
+/// For example, a lease that was created for a key's TTL ends if an earlier step deletes that key.
+/// A put that names this lease then fails.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()
