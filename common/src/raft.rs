@@ -443,10 +443,10 @@ impl Raft {
             } else {
                 self.config.heartbeat_interval
             };
-            // Use `set_by`, so that a shortened interval also moves a pending heartbeat forward.
-            // The interval is shortened while a voter waits to be replaced before it shuts down. To
-            // pick the replacement, the leader needs a heartbeat, which shows how much of the log
-            // each member has stored.
+            // Use `set_by`, so that a shortened interval also makes a pending heartbeat fire
+            // earlier. The interval is shortened while a voter waits to be replaced before it shuts
+            // down. To pick the replacement, the leader needs a heartbeat, which shows how much of
+            // the log each member has stored.
             self.timers.set_by(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }

@@ -261,8 +261,8 @@ impl Node {
     /// Answers a pending change of a prefix's replication mode, by reporting whether this node has
     /// keys under that prefix. Does nothing if no change awaits this node's answer.
     ///
-    /// Each mode stores its keys separately, so keys left in the old mode would become invisible.
-    /// That is why every member must answer.
+    /// The change would make such keys invisible. Every member must answer, because in causal or
+    /// broadcast mode it may hold keys that no other node knows.
     pub(super) fn answer_mode_change(&mut self, effects: &mut Effects<Self>) {
         let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {

@@ -27,9 +27,9 @@ impl Node {
     /// Returns the mode that serves a put of `key`. Fails if that mode can't guarantee `acks`.
     pub(super) fn mode_to_put(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         let mode = match self.mode_of(key.as_str())? {
-            // A put must be refused while its key's replication mode is being changed. But a causal
-            // put may wait in a queue, and a change may begin meanwhile. So causal mode checks that
-            // later, when the put runs.
+            // A causal put must be refused while its key's replication mode is being changed. But
+            // the put may wait in a queue, and a change may begin meanwhile. So causal mode checks
+            // that later, when the put runs.
             Mode::Causal => Mode::Causal,
             Mode::Raft | Mode::Broadcast => self.mode_to_write(key)?,
         };
@@ -111,9 +111,9 @@ impl Node {
         }
     }
 
-    /// Returns the replication mode that serves `op`, an operation on all keys with `prefix`. That
-    /// is always `Mode::Causal`, because no other mode supports `op`. Fails if no part of `prefix`
-    /// is in causal mode.
+    /// Returns the replication mode that serves `op`, an operation on the keys with `prefix`. That
+    /// is always `Mode::Causal`, because no other mode supports `op`. Fails if no key with `prefix`
+    /// can be in causal mode.
     pub(super) fn mode_to_merge_all(&self, op: &str, prefix: &str) -> Result<Mode, Failure> {
         self.check_joined()?;
         self.mode_of(prefix)?;
@@ -220,9 +220,9 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
 /// Ranges are normally not returned, even if they scan just one key. A range may cover keys in
 /// other modes, and simply skips those.
 fn selections_needing_raft(request: &Request) -> Vec<Selection> {
-    // A `txn` with a fencing token encodes its keys and prefixes as ranges. A real range silently
-    // skips keys outside raft mode, whereas a key or prefix outside raft mode is refused. Convert
-    // these ranges back, so that the `txn` is refused with or without a token.
+    // A `txn` with a fencing token encodes its keys and prefixes as ranges. Convert these ranges
+    // back. Otherwise a key outside raft mode would be silently skipped, although the same `txn`
+    // without the token is refused.
     let is_fenced = matches!(request, Request::TransactFenced(txn) if txn.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|KeyAccess { keys, action, .. }| {

@@ -45,7 +45,7 @@ pub enum RaftEvent {
         /// leader can confirm its leadership before it serves a read (ReadIndex).
         round: u64,
     },
-    /// This node has sent the leader its response to an AppendEntries message.
+    /// This node sends the leader its response to an AppendEntries message.
     SendAppended {
         to: NodeId,
         term: u64,

@@ -23,9 +23,9 @@ use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
 use crate::time::Time;
 
-/// The leader tells the voters how long each absent member has been away. While there is a leader,
-/// a voter discards that report after this many election timeouts. A new report is due every
-/// election timeout, so a much older one is obsolete.
+/// The leader tells the voters how long each absent member has been away, once per election
+/// timeout. If it then leads for this many election timeouts without a new report, the last one is
+/// obsolete. A voter does not pass an obsolete report on to the next leader.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// While there is no leader, a voter keeps the last leader's report of absent members for this many
@@ -63,8 +63,9 @@ pub(in crate::raft) struct SeatTimes {
     /// How long an absent voter normally keeps its vote: `--seat-after`, but at least one election
     /// timeout.
     pub(in crate::raft) usual: Duration,
-    /// The grace period for a voter that has shut down cleanly or keeps failing. It is shorter than
-    /// `usual`. Afterwards the voter is replaced, but only if a healthier non-voter is available.
+    /// The grace period for a voter that has shut down cleanly or keeps failing. Afterwards the
+    /// voter is replaced, but only if a healthier non-voter is available. By default it is shorter
+    /// than `usual`; if `--seat-after` is given, the two are equal.
     pub(in crate::raft) short: Duration,
 }
 

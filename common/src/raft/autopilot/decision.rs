@@ -223,8 +223,9 @@ fn demote(
     after_trial(facts, without(facts, voter), successor, Step::Demote(voter.node))
 }
 
-/// Lets `step`, a promotion or demotion, proceed only once the disks involved are known to work. An
-/// idle disk can hang unnoticed, so members must prove theirs by storing a recent log entry.
+/// Lets `step`, a promotion or demotion, proceed only once the disks involved are known to work
+/// (rule 4 in `autopilot.rs`). An idle disk can hang unnoticed, so members must prove that theirs
+/// works by storing a recent log entry.
 ///
 /// The proof is needed from a majority of `next`, the voters after the step. It is also needed from
 /// `successor`, the non-voter that is to gain a vote.

@@ -87,7 +87,7 @@ impl StopNotices {
     }
 
     /// Whether this stopping node may now hand back the permission to exit that `leader` gave it.
-    /// It does so when it finds that a change of the voters can't commit without it.
+    /// The node does so when it finds that it is needed for a change of the voters.
     ///
     /// The node must hold that permission, and may hand it back at most once per
     /// [`RETURN_INTERVAL`].
