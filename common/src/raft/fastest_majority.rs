@@ -14,8 +14,8 @@ use crate::raft::{Raft, RaftRole, RaftTimer};
 use crate::time::Time;
 
 /// How many messages the leader sends to one member between two heartbeats before it starts to
-/// batch that member's entries. The fastest voters are exempt from batching, because commits wait
-/// for them.
+/// batch that member's entries. The fastest majority of voters is exempt, because commits wait for
+/// it.
 pub(super) const BUSY_MESSAGES: u32 = 8;
 
 /// A busy leader sends new entries at once only to the fastest majority of voters. The other

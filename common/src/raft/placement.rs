@@ -118,7 +118,7 @@ impl Raft {
     }
 
     /// Keeps a removed voter's place free if a new node is joining under the same name to replace
-    /// it. Otherwise an observer would be promoted first, and take the place.
+    /// it. Otherwise an observer could be promoted first, and take the place.
     ///
     /// Call this whenever a configuration is applied; `index` is its log index. `joining_as`
     /// returns the nodes that have asked to join under a given name.

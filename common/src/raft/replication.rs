@@ -112,9 +112,8 @@ impl Raft {
     /// Sends the member `to` its next entries, or starts a snapshot transfer. Also sends it a
     /// heartbeat if one is due.
     ///
-    /// Returns true if the member has yet to be told the latest commit index. The leader waits a
-    /// moment with that, so that it can go out with the next entries instead of in a message of its
-    /// own.
+    /// Returns true if the member has yet to be told the latest commit index. The leader briefly
+    /// holds that index back, so that it can go out with the next entries and save a message.
     fn replicate_to(
         &mut self,
         now: Time,

@@ -29,8 +29,8 @@ const CAUGHT_UP_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// How long a disk problem is tolerated. It is used in two checks:
 ///
-/// - A node with a full disk counts as stuck once it has applied no committed entries for this
-///   long.
+/// - A node with a full disk counts as stuck once committed entries have waited this long without
+///   any being applied.
 /// - A disk sync never counts as unusually slow before it has run for this long.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
 
@@ -249,8 +249,8 @@ impl FollowerLagGauge {
         let position = sample.applied.min(sample.stored);
         let committed = self.committed.1;
         // Start a lag measurement if none is running: it times how long the node takes to reach the
-        // current commit index. If the node has just been without a leader, backdate the start to
-        // when it lost the leader. The other members may have been committing ever since.
+        // current commit index. If a caught-up node has just been without a leader, backdate the
+        // start to when it lost the leader. The others may have been committing ever since.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));
         // Don't count the time of two disk syncs as lag: even on a healthy node, an entry waits for

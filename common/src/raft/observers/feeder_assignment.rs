@@ -176,9 +176,9 @@ impl Raft {
         // leader waits for their acknowledgement as proof that their disks work, and relaying would
         // delay it.
         let candidates = &leader.steering.successors;
-        // While the cluster is short of voters, its non-voters are waiting for promotion, so the
-        // leader normally sends to them directly. Make an exception if there are many of them,
-        // because that would overload the leader.
+        // While the cluster is short of voters, the leader normally sends directly to the
+        // non-voters that it could promote. Make an exception if there are many non-voters, because
+        // that would overload the leader.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, progress): &(&NodeId, &FollowerProgress)| {
             (progress.pace == ReplicationPace::Fed
@@ -363,10 +363,9 @@ impl Raft {
         let lags = matched < leader.feeders.overdue();
         let Some(feeder) = progress.feed.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
-        // `above` is the leader's record of `feeder`, the member that relays the log to `member`.
-        // The congestion check below needs fresh round-trip times to `feeder`. If `feeder` is
-        // itself an observer on relayed entries, it answers the leader only when polled. So
-        // schedule a poll.
+        // The congestion check below needs fresh round-trip times to `feeder`, which relays the log
+        // to `member`. If `feeder` itself gets relayed entries, it answers the leader only when
+        // polled. So schedule a poll in its record, `above`.
         above.feed.is_poll_due |= above.pace == ReplicationPace::Fed;
         let feed = |node| &leader.progress[&node].feed;
         if feed(feeder).is_bottleneck_of(now, feed(member)) {

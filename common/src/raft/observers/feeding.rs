@@ -331,11 +331,10 @@ impl Raft {
                 return;
             }
         }
-        // Each request gets one answer, so request the next entries now.
+        // Each request gets one answer, so request more if this answer brought new entries.
         //
-        // From cluster version 2 on, do so even if the answer held only duplicates. That is safe
-        // because the sender never sends an entry twice. A version 1 sender would answer each extra
-        // request with more duplicates, forever.
+        // From cluster version 2 on, also do so if it held only duplicates. At version 1 that would
+        // loop forever, because the sender answers each extra request with more duplicates.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }

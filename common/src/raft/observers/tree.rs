@@ -49,9 +49,9 @@ pub(super) fn arrange(
         observers.iter().partition(|observer| observer.is_fit);
     let able: BTreeSet<_> =
         fit.iter().map(|observer| observer.node).chain(roots.iter().copied()).collect();
-    // Place the observers that have no usable parent in the relay tree first. The tree is filled
-    // from the top, and these observers have to move anyway. If they came last, an observer with a
-    // working parent could be moved needlessly to fill a free slot higher up.
+    // Begin with the observers that lack a usable parent, since they have to move anyway. The relay
+    // tree is filled from the top. If they came last, an observer with a working parent could be
+    // moved needlessly to fill a free slot higher up.
     fit.sort_by_cached_key(|observer| observer.feeder.is_some_and(|feeder| able.contains(&feeder)));
     for mut waiting in [fit, unfit] {
         while tree.add_level(&mut waiting) {}

@@ -67,8 +67,8 @@ impl Raft {
     /// needed for a change of the voters.
     ///
     /// Once the leader has given that permission, it assumes that this node may exit at any time. A
-    /// repeated `Stopping` message gives the permission back. The leader can then count on this
-    /// node to help commit the change.
+    /// repeated `Stopping` message gives the permission back (rule 4 of this module). The leader
+    /// can then count on this node to help commit the change.
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)

@@ -263,7 +263,7 @@ impl Raft {
         }
         let RaftRole::Leader(leader) = &self.role else { return };
         // This node is the new leader, and `listed` says how long members were absent under the
-        // previous one. Keep only the records that still matter:
+        // previous one. Keep a member's record only if one of these holds:
         //
         // - The member has not answered this leader yet, or only while stalled.
         // - The member has failed recently, and still counts as unreliable.
