@@ -175,9 +175,9 @@ pub enum FreeSpace {
 /// the cluster could stay blocked forever.
 pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
-// Check that a full disk's emergency reserve has space left for clients, even with the smallest WAL
-// segments. Half a segment must hold `MAINTENANCE_BYTES`, a header, Raft's votes and the clients'
-// share. The factor 3 leaves a margin for the last three.
+// Check that clients get a share of a full disk's emergency reserve, even with the smallest WAL
+// segments. The reserve is half a segment, less a header and the space for Raft's votes. Clients
+// may use what is left of it after `MAINTENANCE_BYTES`.
 const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
 impl FreeSpace {

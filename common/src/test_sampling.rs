@@ -5,9 +5,9 @@ use proptest::test_runner::Config;
 
 const PARTS: u32 = 10;
 
-/// Returns the seeds that a randomized test should run: 1 to `count` by default. Two environment
-/// variables change that:
-/// - `TEST_PART=P` keeps only the seeds with the same last digit as P.
+/// Returns the seeds that a randomized test should run. A full run has 1 to `count`. Two
+/// environment variables change that:
+/// - `TEST_PART=P` keeps only the seeds with the same last digit as P. It is 0 by default.
 /// - `TEST_SEEDS=N` selects 1 to N, and overrides `TEST_PART`.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {
     let requested = number("TEST_SEEDS");

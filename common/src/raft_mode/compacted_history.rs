@@ -107,7 +107,7 @@ impl HistoryRetention {
     /// Goes from the oldest to the newest, and stops at the first clone that a reader may still
     /// need.
     ///
-    /// A clone is dropped regardless if it is too old, there are too many, or it pins too much
+    /// Even a needed clone is dropped if it is too old, there are too many, or it pins too much
     /// memory. It may pin as many bytes as its own history has, plus `extra_bytes`.
     pub(super) fn release(
         &mut self,

@@ -300,9 +300,9 @@ impl LeaderStepContext<'_> {
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
         // If the disk is too full for an entry that lists the expired leases, propose the tiny
-        // `LogLeases` entry instead. It moves all leases from memory to the log, where they run out
-        // after one more TTL. Do so only if all have expired. A live lease would afterwards need a
-        // log entry for each renewal, which a full disk refuses.
+        // `LogLeases` entry instead. It moves all in-memory leases to the log, where they run out
+        // after one more TTL. Propose it only if all of them have expired: a live lease would
+        // afterwards need a log entry for each renewal, which a full disk refuses.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
@@ -421,11 +421,10 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Cleans up after a leadership transfer that has failed, and resumes the writes that the
-    /// leader had delayed. Whoever requested the transfer gets a timeout error.
+    /// Resumes the writes that the leader has delayed, if it can accept writes again. Returns
+    /// whether it did. Does nothing during a leadership transfer, or if this node no longer leads.
     ///
-    /// Returns `true` if writes were resumed. They are not while a transfer is running, or while
-    /// the leader has another reason to delay them.
+    /// If a transfer has failed, whoever requested it gets a timeout error.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {

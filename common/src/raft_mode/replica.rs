@@ -241,8 +241,9 @@ impl Replica {
         self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
     }
 
-    /// The size limit of the history, in bytes. With a quota, data and history together should fit
-    /// into 90 % of it. The history always gets 10 % of the quota, up to the configured limit.
+    /// The size limit of the history, in bytes. A quota can lower the configured limit, so that
+    /// data and history together fit into 90 % of the quota. But it never lowers the limit below 10
+    /// % of the quota.
     pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
             |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
@@ -582,8 +583,8 @@ impl Replica {
             .with_hint("run distdbctl wait synced")
     }
 
-    /// Builds the error for a node that can't apply committed entries: its disk is full or it
-    /// hangs.
+    /// Builds the error for a node that can't apply committed entries, because it is stalled or its
+    /// disk is full.
     pub(super) fn cannot_apply(&self) -> Failure {
         let name = &self.config.name;
         let lacking = self.raft.lacking();
@@ -620,8 +621,8 @@ impl Replica {
     /// Whether the etcd user's name may stay attached to `request`. Log entries can store that name
     /// only from cluster version 3 on, so in older clusters it is removed from writes.
     ///
-    /// There are two exceptions: etcd authentication is enabled, or the write itself needs
-    /// version 3. An older cluster refuses such a write anyway.
+    /// The name stays if etcd authentication is enabled. It also stays on a write that itself needs
+    /// version 3, because an older cluster refuses that write anyway.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()

@@ -32,7 +32,7 @@ impl WalIndexCoverage {
 pub(crate) struct SnapshotCoverage {
     /// An index in the Raft log.
     pub(crate) raft: u64,
-    /// The position in causal mode's log up to which snapshots cover it, or must cover it.
+    /// The position up to which snapshots cover, or must cover, causal mode's log.
     pub(crate) causal: u64,
 }
 

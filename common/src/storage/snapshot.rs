@@ -45,11 +45,11 @@ const SMALL_BYTES: u64 = 16 * 1024 * 1024;
 /// bytes for each log entry of the interval.
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// The most by which a large state may stretch the configured snapshot interval. The limit keeps
-/// restarts short.
+/// The largest factor by which a large state may stretch the configured snapshot interval. The
+/// limit keeps restarts short.
 ///
 /// Snapshots of a large state are expensive, so they normally wait until the log is as large as the
-/// state, or is full. That way, snapshots usually write no more bytes than the log does.
+/// state, or reaches its size limit. That way, snapshots usually write no more bytes than the log.
 const LARGE_STATE_FACTOR: u64 = 16;
 
 /// Whether it is time to snapshot a state of `state_bytes` bytes.

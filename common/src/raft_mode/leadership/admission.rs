@@ -179,11 +179,10 @@ pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }
 
-/// Decodes a proposal's request, unless it is a plain put. Skipping the most common write saves
-/// time.
+/// Decodes a proposal's request, so that the caller can check whether it copies a key's value
+/// (`keep_value`) or renews a lease.
 ///
-/// Callers look for two other kinds of write. The leader may have to delay a `keep_value` write,
-/// which copies the key's current value. A lease renewal may go ahead of delayed writes.
+/// Returns `None` for a plain put, which does neither. That saves decoding the most common write.
 pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
     /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];

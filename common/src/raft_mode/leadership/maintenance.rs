@@ -19,12 +19,13 @@ use crate::time::{Time, millis};
 const TICK: Duration = Duration::from_millis(250);
 
 /// The shortest interval at which an idle leader writes a timestamp to the log, just to record that
-/// time has passed. Some leases expire by these timestamps.
+/// time has passed. Some leases expire by these timestamps. Applies from cluster version 3 on.
 ///
 /// If all members restart, the time since the last timestamp is lost, so a lease may last up to one
 /// interval longer. A failover loses no time, because the followers measure it.
 const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
-/// The longest interval at which an idle leader writes the timestamps by which leases expire.
+/// The longest interval at which an idle leader writes the timestamps by which leases expire,
+/// unless a disk is full.
 const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
 /// An idle leader writes timestamps to the log more often as a lease nears its end. The interval is
 /// the time left divided by this number, clamped to `CLOCK_GAP_MIN` and `CLOCK_GAP_MAX`.
@@ -43,8 +44,8 @@ pub(super) struct LeaderMaintenanceTimes {
     /// which leases expire. The first tick comes soon after the election, so that leases age even
     /// if leaders keep changing.
     has_ticked: bool,
-    /// The log index of the last entry that the leader proposed by itself, such as a compaction or
-    /// a clock tick. It proposes no other until this one is applied.
+    /// The log index of the last maintenance entry, such as a compaction or a clock tick. The
+    /// leader proposes the next one only after this one is applied.
     proposed: Index,
 }
 
@@ -62,9 +63,9 @@ impl LeaderMaintenanceTimes {
         if !is_settled || replica.raft().is_transferring() {
             return None;
         }
-        // Give a tick (an entry with only a timestamp) the lowest priority. Any other entry has a
-        // timestamp too, and so does the tick's job. With a long heartbeat interval, a tick is due
-        // at every call, and would otherwise starve the other commands.
+        // Give a tick (an entry with only a timestamp) the lowest priority, because the other
+        // commands carry a timestamp too. With a long heartbeat interval, a tick is due at every
+        // call, so checking it first would starve them.
         if let Some(floor) = due_compaction(replica) {
             return Some(Command::Asked(Request::Compact(Compact::To(floor))));
         }

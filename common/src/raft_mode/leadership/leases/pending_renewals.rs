@@ -32,8 +32,8 @@ const WAITING_MAX: usize = 65_536;
 /// - The log entries that preceded it are applied, which shows whether it succeeds.
 /// - A majority of the voters acknowledges it.
 ///
-/// Invariant: the fields that track the first step cover the same renewals, in the same order, as
-/// those that track the second.
+/// Invariant: `judged` and `unjudged` track the first step; `remembered`, `polls` and `unpolled`
+/// track the second. Both groups cover the same renewals, in the same order.
 #[derive(Debug, Default)]
 pub(super) struct PendingLeaseRenewals {
     /// The renewals whose preceding log entries are applied, each with its answer.
