@@ -23,9 +23,8 @@ use crate::control::request_buffer::first_message;
 use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 
-/// The maximum number of client connections to one agent. Each local user may open a quarter of
-/// them. A higher limit would not help: by default, a member accepts at most this many clients from
-/// one agent.
+/// The maximum number of client connections to one agent. Each unprivileged user may open a quarter
+/// of them. By default, a member accepts no more than this from one agent.
 const CONNECTIONS_MAX: usize = 2_048;
 
 /// For this long after the link to a member has ended, requests wait for a new link before they

@@ -64,9 +64,8 @@ pub(crate) struct AgentRegistry {
     /// The timestamp of the last applied Raft entry. Use it, not `now`, to decide that an agent's
     /// enrolment has expired.
     ///
-    /// `now` adds an estimate of the time since that entry. But the log's clock stops while the
-    /// leader is stalled. A node that lacks the latest entries may miss that, and expire an agent
-    /// too early.
+    /// `now` adds an estimate of the time since that entry. But the log's clock stops during a long
+    /// stall of the leader. A node that does not see the stall would expire an agent too early.
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,

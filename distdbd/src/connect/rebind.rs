@@ -110,8 +110,8 @@ impl PeerPortRebinder {
 /// Whether another node may be trying to connect to this one. That is assumed if a member is
 /// disconnected, if this node has not joined yet, or if the cluster view has changed.
 ///
-/// This lets an idle, healthy node skip the DNS look-ups that keep its listener on the right
-/// address.
+/// An idle, healthy node uses this to skip the DNS look-ups of its `--listen` name, as long as the
+/// machine still has the bound address.
 fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
     // A changed view may mean that a new node was just invited to the cluster. That node is about

@@ -26,8 +26,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The maximum number of deleted files that are queued, still open, for the thread that frees their
 /// disk space gradually.
 const WAITING_MAX: u64 = 128;
-/// At most `1 / DESCRIPTOR_PARTS` of the process's file descriptors may be used for deleted files.
-/// Such files stay open while they wait for their disk space to be freed gradually.
+/// Deleted files stay open in a queue until their disk space is freed. That queue may use at most
+/// `1 / DESCRIPTOR_PARTS` of the process's limit of file descriptors.
 const DESCRIPTOR_PARTS: u64 = 64;
 
 /// Deleted files are truncated gradually only while the free disk space is more than this multiple
@@ -110,8 +110,8 @@ fn truncate_gradually(directory: &Path, file: &File, waiting_bytes: &AtomicU64) 
     while bytes > 0 && has_ample_space() {
         bytes = bytes.saturating_sub(STEP_BYTES);
         file.set_len(bytes)?;
-        // Sync after each truncation, or the file system would free several seconds' worth of them
-        // in one journal commit. On a mount with `discard`, the log's next write would wait until
+        // Sync after each truncation, or the file system would batch several seconds of them into
+        // one journal commit. On a mount with `discard`, the log's next write would then wait until
         // all that space is trimmed.
         file.sync_all()?;
         thread::sleep(PAUSE);

@@ -85,7 +85,7 @@ impl Keyring {
     }
 
     /// Starts using the pending private key, which completes a join or a key rotation. The node
-    /// must already have saved the matching public key as its own.
+    /// must already have durably recorded the matching public key as its own.
     ///
     /// Returns `None` if there is no pending key, or if its public key differs from the argument.
     /// Otherwise returns a blocking closure that makes the switch durable, by renaming `key.next`.

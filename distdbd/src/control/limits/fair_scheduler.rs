@@ -55,8 +55,8 @@ const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 /// While other users are waiting, an unprivileged user must pause between request lines above this
 /// size, so that parsing those lines does not monopolise the event loop.
 const PACED_BYTES: usize = 32 * 1024;
-/// After parsing an unprivileged user's large request, the user's next one is delayed by the
-/// parsing time multiplied by this factor. This applies only while other users are waiting.
+/// Throttles an unprivileged user's large requests while other users are waiting. Each is delayed
+/// by this multiple of the time that the previous one took to parse, up to `WINDOW_WAIT_MAX`.
 const PAUSE_FACTOR: u32 = 3;
 
 /// The shortest pause that is used to throttle a user's large requests. Timers have no finer

@@ -33,16 +33,15 @@ pub(crate) struct DiskReadBackCheck {
 #[derive(Debug)]
 struct FileReadBackSamples {
     first: ReadBackSample,
-    /// The first bytes of a recent write, which are read back to detect that an older copy has
-    /// replaced the file. This is the last write that began before the disk block that is now being
-    /// filled.
+    /// The first bytes of the last write that began in an earlier disk block than `latest`. They
+    /// are read back to detect that an older copy has replaced the file.
     ///
-    /// Bytes in that current block could not reveal the copy. With direct I/O, each append rewrites
-    /// the whole block, and so would put them into the copy too.
+    /// Bytes in the current block might not reveal the copy. With direct I/O, each append rewrites
+    /// that whole block, and so would put them into the copy too.
     settled: ReadBackSample,
     latest: ReadBackSample,
-    /// Bytes that were written before the previous check, and are read back at the next one. If an
-    /// older copy has replaced the file in between, it lacks these bytes.
+    /// The samples `settled` and `latest` as they were at the previous check. The next check reads
+    /// them back: if an older copy has replaced the file in between, it lacks these bytes.
     ///
     /// Newer writes may not reveal the replacement, because they may have happened after it.
     earlier: [ReadBackSample; 2],
