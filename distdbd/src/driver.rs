@@ -119,8 +119,9 @@ pub(crate) struct Driver {
     /// Whether the event loop must yield before its next iteration, so that other tasks can read
     /// their sockets.
     ///
-    /// Set when an iteration has hit its time or size limit. Also set after a request from a user
-    /// whose work per iteration is limited, whose connections may be waiting to submit more.
+    /// Set when an iteration has hit its time or size limit. Also set after a request that counts
+    /// against its user's budget of work per iteration, because more may be waiting for that
+    /// budget.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,

@@ -96,8 +96,8 @@ use crate::startup::{OpenedDataDir, check_config, restore};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Turn off huge pages if this kernel's page size is so large that they waste memory. An agent
-    // always turns them off, because even pages of 2 MiB add 8 MiB to its idle heap.
+    // Turn off huge pages if this kernel's are so large that they waste memory. An agent always
+    // turns them off, because even pages of 2 MiB add 8 MiB to its idle heap.
     if agent::is_requested() || huge_pages::are_oversized() {
         huge_pages::turn_off();
     }

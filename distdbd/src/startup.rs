@@ -55,8 +55,8 @@ fn unix_us() -> u64 {
 /// derives its new revision.
 ///
 /// That revision must be far above all earlier ones, which may have been derived from the clock
-/// just before. Sleeping for [`RESTORE_PAUSE`] creates the gap. The sleep is a little longer if
-/// that is enough to get well above `reached`, the highest revision so far.
+/// just before. Sleeping for [`RESTORE_PAUSE`] creates the gap. The sleep is extended by up to a
+/// minute if that is enough to get well above `reached`, the highest revision so far.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {

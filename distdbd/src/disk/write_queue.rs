@@ -37,11 +37,9 @@ pub(crate) struct BackgroundWriteDisk {
     /// The next WAL segment file, while a background thread preallocates it by writing zeros.
     /// `None` if no preallocation is running.
     filling: Option<SegmentPreallocation>,
-    /// The next WAL segment file, ready for use. The first write to that file resets this to
+    /// The next WAL segment file, once its disk space is allocated. If the allocation is slow,
+    /// `reserve` stops waiting and assumes success. The first write to the file resets this to
     /// `None`.
-    ///
-    /// Its disk space may still be being allocated: if that is slow, `reserve` stops waiting and
-    /// assumes success.
     spare: Option<PreallocatedSegment>,
     /// Whether an fsync is already queued that makes the current size of the preallocated WAL
     /// segment (`spare`) durable. This avoids queueing a second one.

@@ -32,8 +32,8 @@ const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
 /// The size in memory that separates small writes from large ones, among those forwarded to the
-/// leader. A large write is delayed as soon as [`QUEUED_LONG_BYTES_MAX`] are queued for the leader,
-/// a small one only at `QUEUED_BYTES_MAX`.
+/// leader. A large write is delayed while more than [`QUEUED_LONG_BYTES_MAX`] are queued for the
+/// leader. Small writes normally have the higher limit `QUEUED_BYTES_MAX`.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
 /// How long backpressure may delay a request that has no timeout of its own. The core applies the

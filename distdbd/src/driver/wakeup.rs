@@ -33,8 +33,8 @@ const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// If the event loop has waited this long for input, the node counts as idle. If its timer is then
-/// set for well before the next deadline, an idle node resets it, to avoid a needless wake-up.
+/// The node counts as idle if the event loop has waited this long for input. An idle node postpones
+/// a timer that would fire well before the next deadline, to save a wake-up.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// Why the event loop woke up.

@@ -109,9 +109,9 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // Data of a stopped node next to the data directory keeps this node from creating a
-            // cluster. It may be this node's own, under a former host name. Look again in each
-            // round: if another node has started with that data since, it is no obstacle any more.
+            // A stopped node's data next to the data directory may be this node's own, under a
+            // former host name. So it blocks creating a cluster, unless `init` is forced. Look
+            // again in each round, because another node may have started with that data since.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;
@@ -294,9 +294,8 @@ async fn answer_queued_requests(
     }
 }
 
-/// Proposes the secret from this node's `--secret-file` as the cluster's secret, and retries until
-/// that is settled. It is settled once the cluster has any secret. A secret that the cluster has
-/// withdrawn earlier is not retried either.
+/// Proposes the secret from this node's `--secret-file` as the cluster's secret. Retries until the
+/// cluster has any secret, or has withdrawn this one.
 ///
 /// Retries are needed because a proposal is ignored while there is no leader, or until the cluster
 /// is upgraded to version 3.

@@ -36,7 +36,8 @@ pub(crate) fn of_member(
 /// Computes a member's proof that it knows `secret`. A joining node or an agent checks this proof
 /// to authenticate the member.
 ///
-/// [`of_member`] returns the same proof, but needs only the secret's hash.
+/// [`of_member`] computes the same proof from the secret's hash, after checking the other side's
+/// proof.
 pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }

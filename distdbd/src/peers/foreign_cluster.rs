@@ -33,7 +33,7 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 /// again within this time, which renews the warning.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// Warnings that a node of a different cluster was found where one of this cluster was expected.
+/// Warnings that this node has dialled, or was dialled by, a node of a second cluster.
 /// `distdbctl explain` shows them. Maps each warning's text to the time at which it expires.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ForeignClusterWarnings(Arc<Mutex<BTreeMap<String, Instant>>>);
@@ -64,8 +64,8 @@ impl ForeignClusterWarnings {
 /// A node at a `--join` address that belongs to this cluster, but is unknown to this node. Holds
 /// its address and public key.
 ///
-/// Probably all members were replaced while this node was offline, and the cluster still runs. The
-/// operator must then not run `distdbd recover` here, because that would create a second cluster.
+/// The cluster may still be running, with members that were all replaced while this node was
+/// offline. Running `distdbd recover` here would then create a second cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 

@@ -57,8 +57,8 @@ pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
 /// identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DuplicateNodeVerdict {
-    /// The dialling process is no duplicate: no other process is connected as the member that it
-    /// claims to be.
+    /// The dialling process does not count as a duplicate: no other process is connected as the
+    /// same member, or the dialling one is too old to be checked (before 0.4.0).
     Alone,
     /// It is not known yet whether the dialling process is a duplicate. Another process is
     /// connected as the same member, but may have died: it has not answered a probe yet.

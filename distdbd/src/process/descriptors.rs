@@ -22,9 +22,9 @@ const SCRAPES_MAX: u64 = 8;
 /// files, listeners and metrics scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The most file descriptors that the node reserves for its own use. Beyond [`RESERVED`], this
-/// covers the connections that `explain` and `top` open to each member. With a low `ulimit -n`, the
-/// node reserves fewer.
+/// The most file descriptors that the node reserves for itself, apart from those for agents'
+/// handshakes. Beyond [`RESERVED`], this covers the connections that `explain` and `top` open to
+/// each member. With a low `ulimit -n`, the node reserves fewer.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// The lowest descriptor limit at which the daemon starts. Below it, connections from clients or

@@ -10,8 +10,8 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// How many wrong etcd passwords a caller may try in a burst. After that, the caller gets one
-/// attempt per [`INTERVAL`].
+/// How many wrong passwords a caller may try in a burst for one etcd user. After that, the caller
+/// gets one attempt per [`INTERVAL`].
 ///
 /// The etcd gateway allows each client address half this burst and half this rate, so that one
 /// address can't lock out the others.
