@@ -7,8 +7,8 @@ const EXPECTED: &str = "expected a duration such as 5, 5s, 250ms, 2m or 1h";
 /// Parses a duration such as `250ms` or `1m30s`. A bare number means seconds, as it does for
 /// timeout(1) and flock(1).
 ///
-/// Units ignore case, with one exception: `1M` is accepted as one month, not one minute.
-/// [`months_doubt`] returns a warning for that.
+/// Units ignore case, except for `M`. `1M` is one month, and [`months_doubt`] returns a warning for
+/// it. Next to a capital `H` or `S`, as in `1H30M`, it means minutes.
 ///
 /// # Errors
 ///

@@ -128,9 +128,9 @@ pub struct Order {
 impl Order {
     /// Creates the tracker for a connection with no requests in flight.
     ///
-    /// Set `has_session` if the client keeps a session. Two writes to one key are then never in
-    /// flight together. In causal mode, the second would otherwise conflict with the first instead
-    /// of replacing it.
+    /// Set `has_session` if the client keeps a session. A request that overwrites a key then waits
+    /// until earlier writes to that key are answered. In causal mode, it would otherwise conflict
+    /// with them instead of replacing them.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }

@@ -88,7 +88,7 @@ pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),
     /// Retry the write at once, at the same node; [`Attempts::next_call`] returns it. The client
-    /// has just checked the keys' replication modes, and a retry can't apply the write twice.
+    /// has just learned from a `status` request that the retry is safe.
     Continue,
     /// Wait this long, and then retry the request, at the next node if the client has several.
     Retry(Duration),

@@ -93,8 +93,8 @@ impl Seen {
     /// answer with older data than the client has already seen. A revision or context that the
     /// caller has set in `request` is not overwritten.
     pub fn tell(&self, request: &mut Request) {
-        // Some requests always go through Raft, such as reads of history. They are linearizable by
-        // default, so don't downgrade them to the weaker session consistency.
+        // Requests that need Raft, such as reads of history, are linearizable by default. Don't
+        // downgrade them to the weaker session consistency. Their answers still update the session.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {

@@ -60,8 +60,8 @@ pub fn general(request: &Request) -> Option<Transaction> {
 
 /// Parses `line`, the answer to the transaction `request`.
 ///
-/// A transaction is sent either as `transact` or as the older, simpler operation `txn`. An answer
-/// to `txn` is converted to the format of `transact`, so callers handle only one format.
+/// An answer to the older, simpler operation `txn` is converted to the format of `transact`, so
+/// callers handle only one format.
 ///
 /// # Errors
 ///

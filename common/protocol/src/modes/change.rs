@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeTable, Rule};
 
-/// The timeout for changing a prefix's replication mode, in ticks of the Raft leader. Ticks are 250
-/// ms apart, or one heartbeat interval if that is longer.
+/// The timeout for changing a prefix's replication mode, in ticks of the Raft leader. Ticks are at
+/// least 250 ms apart, and further with a long heartbeat interval or a full disk.
 ///
 /// Within this time, every member must confirm that it stores no affected key. Writes to those keys
 /// are refused meanwhile.

@@ -16,8 +16,8 @@ pub(super) struct WatchDeliveredKeys {
     /// has changed when the node sends all keys again after a reconnection.
     keys: BTreeMap<Key, u64>,
     /// The replication modes for which the node has not finished sending the current keys. A watch
-    /// in causal or broadcast mode starts and resumes with all current keys, since there is no
-    /// history to replay.
+    /// in causal or broadcast mode resumes with all current keys, since there is no history to
+    /// replay.
     awaited: Vec<Mode>,
     /// The keys received so far in the full list that the node sends when a watch resumes. If a key
     /// that the watch knew before is not in the complete list, it was deleted in the meantime.
@@ -25,8 +25,8 @@ pub(super) struct WatchDeliveredKeys {
 }
 
 impl WatchDeliveredKeys {
-    /// Called when a watch starts or resumes. `awaited` lists the watched replication modes that
-    /// keep no history. For each of them, the node is about to send all current keys.
+    /// Called when a watch starts or resumes. `awaited` lists the replication modes for which the
+    /// node is about to send all current keys, because they have no history to replay.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         self.awaited = awaited;
         self.received = BTreeSet::new();
