@@ -122,8 +122,8 @@ pub struct Status {
     /// How well this node keeps up with the Raft log. Absent if there is no Raft log, or the node
     /// is older than 0.4.0.
     ///
-    /// `stalled` does not always mean that the node can't serve clients. For example, a node whose
-    /// disk hangs stays ready as long as it still applies log entries.
+    /// A `stalled` node may still serve its clients: the field `ready` can stay true as long as the
+    /// node applies log entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
     /// The peers that are connected, but can't store or apply Raft log entries. In the field
