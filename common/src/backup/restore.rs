@@ -93,7 +93,9 @@ pub enum RestoreError {
 ///
 /// # Errors
 ///
-/// Fails if a needed file is damaged or can't be opened, or if no backup covers `until`.
+/// Fails if a needed file is damaged or can't be opened. Also fails if the backups lack the
+/// requested revision, or begin after the requested time. A time that occurred twice, because a
+/// clock was set back, may be refused too.
 pub fn restore_moment<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,

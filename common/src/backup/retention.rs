@@ -27,8 +27,8 @@ impl ClockReadings {
 
     /// Returns the latest time at which this past event may have happened.
     ///
-    /// That is normally `latest_ms`. If that lies in the future, it came from a wrong clock, and
-    /// `earliest_ms` is used. Returns `None` if that lies in the future too.
+    /// That is normally `latest_ms`. If both clocks in `now` put it in the future, it came from a
+    /// wrong clock, and `earliest_ms` is used. Returns `None` if that is in the future too.
     fn latest_by(self, now: Self) -> Option<u64> {
         [self.latest_ms, self.earliest_ms].into_iter().find(|reading| *reading <= now.latest_ms)
     }

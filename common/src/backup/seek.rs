@@ -96,10 +96,11 @@ pub(super) struct RestorePointSearch {
     /// is the last such jump that was detected.
     last_ms: u64,
     set_back: Option<ClockSetBack>,
-    /// The state of this search just before it came across a rollback of the cluster.
+    /// The state of this search just before it came across a rollback of the cluster. Saved only if
+    /// the requested revision had been found by then.
     ///
     /// A rolled-back cluster reuses revision numbers, so the search continues past a match. If the
-    /// requested revision doesn't occur again, the search falls back to this saved state.
+    /// revision doesn't occur again, the search falls back to this saved state.
     abandoned: Option<Box<Self>>,
 }
 

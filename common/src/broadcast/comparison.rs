@@ -67,11 +67,11 @@ pub(super) struct ComparisonRounds {
     outcome: Option<RoundOutcome>,
     /// When this node began or joined the last round of comparing keys.
     begun_at: Option<Time>,
-    /// When the members last began to compare hashes of their keys, or when this node last
-    /// discarded the results.
+    /// When this node last joined a round of comparing the members' keys, or last called
+    /// `restart_comparison`.
     ///
-    /// Tombstones can be dropped only after such a comparison. So a node with tombstones starts one
-    /// if this time is long enough ago.
+    /// Tombstones can be dropped only after such a round. So a node with tombstones starts one if
+    /// this time is long enough ago.
     quiet_since: Time,
     /// The Lamport clock up to which tombstones may be dropped. A comparison of the members' keys
     /// has shown that no member still has a value that these tombstones deleted.
@@ -384,8 +384,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether no more heartbeats to the peer `link` are needed for comparing its keys with this
-    /// node's. That is so in three cases:
+    /// Whether no more heartbeats to the ready peer `link` are needed for comparing its keys with
+    /// this node's. That is so in three cases:
     ///
     /// - The two copies were found equal, and the peer has finished its comparison and repairs.
     /// - The peer's release is too old to compare keys.

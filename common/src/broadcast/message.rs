@@ -120,7 +120,7 @@ pub struct CopyHashes {
 pub struct RoundOutcome {
     pub round: u64,
     /// The hashes of the node's keys in a consistent snapshot (Chandy-Lamport). Every member's
-    /// snapshot covers the same writes, so the hashes differ only if a write was missed.
+    /// snapshot covers the same writes, so the live keys differ only if a write was missed.
     pub hashes: CopyHashes,
     /// The node's Lamport clock when it joined this round of comparing keys.
     pub clock: u64,

@@ -21,8 +21,9 @@ use crate::sizes::{self, CONTENTS_BYTES_MAX};
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// The replication modes whose existing keys the watch sends first, as put events. A watch does
-    /// this for each mode that it covers and that keeps no history.
+    /// The replication modes whose existing keys the watch sends first, as put events. If the
+    /// request has `from`, these are the watched modes that keep no history; otherwise there are
+    /// none.
     ///
     /// One mode's keys may take several `WatchLine::Events` messages. All but the last have `more`
     /// set.
