@@ -55,11 +55,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Deletes again the prefixes that clients have deleted since this node restarted.
+    /// Runs clients' earlier prefix deletions again, for the keys that this node wrote before its
+    /// restart. Called after a repair has fetched keys from a peer.
     ///
-    /// Suppose a client deletes a prefix while the restarted node still lacks its old keys. The
-    /// deletion misses those keys, and a repair later fetches them from a peer. So this is called
-    /// after a repair. The docs of the module `restart` call this rule 3.
+    /// A restarted node starts without its old keys, so a prefix deletion can miss them. The repair
+    /// may have brought them back (rule 3 of the module `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {

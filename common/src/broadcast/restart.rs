@@ -110,11 +110,11 @@ impl BroadcastReplica {
         self.restart.blind_deletions_left = if may_lack_own_keys { BLIND_DELETIONS_MAX } else { 0 };
     }
 
-    /// Raises the Lamport clock to a value derived from the wall clock, at most once after a
-    /// restart. Called before each write.
+    /// Raises the Lamport clock to a value derived from the wall clock. Called before each write,
+    /// but acts only once, and only if a member was absent after this node's restart.
     ///
-    /// A restart loses the Lamport clock. If a member is absent then, it may hold old writes with
-    /// higher clocks, which would win over new writes.
+    /// A restart loses the Lamport clock. The absent member may hold old writes with higher clocks,
+    /// which would win over new writes.
     ///
     /// This is rule 1 in the module docs, and `TRaiseClock` in `spec/TraceDistributedDb.tla`.
     pub(super) fn raise_clock_after_restart(&mut self, now: Time, effects: &mut Effects) {
@@ -137,9 +137,9 @@ impl BroadcastReplica {
 
     /// Ends the special handling of deletions after a restart, once all members have equal stores.
     ///
-    /// A restarted node writes tombstones for keys that it lacks, and repeats prefix deletions
-    /// (rules 2 and 3 above). That keeps other members from bringing deleted keys back. With equal
-    /// stores, no member has a key that this node lacks.
+    /// A restarted node may write tombstones for keys that it lacks, and repeat prefix deletions
+    /// (rules 2 and 3 in the module docs). That keeps other members from bringing deleted keys
+    /// back. With equal stores, no member has a key that this node lacks.
     pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();

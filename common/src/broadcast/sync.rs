@@ -29,8 +29,8 @@ const WAIT_TIMEOUTS_MAX: u32 = 64;
 /// After that, this node accepts the copy as it is.
 ///
 /// The peer may lack a third node's writes that this node can't get directly. The attempts are one
-/// heartbeat apart, which gives writes in transit time to reach the peer. A write that is still
-/// missing at the last attempt is taken as lost.
+/// heartbeat apart, and the peer stays connected to that third node. So a write that has not
+/// reached the peer by the last attempt is taken as lost.
 const BEHIND_MAX: u32 = 10;
 
 /// This node's progress in fetching keys from its peers: the initial sync at its start, and later

@@ -77,8 +77,8 @@ impl Timestamp {
     }
 }
 
-/// A hybrid logical clock, which gives writes timestamps that stay close to the wall clock. Call
-/// [`Self::set_wall`] first: until then, it assumes that the year is 1970.
+/// A hybrid logical clock, which gives writes timestamps that stay close to the wall clock. Until
+/// [`Self::set_wall`] is called, it assumes that the year is 1970.
 ///
 /// Invariant: `latest` is in the valid range ([`Timestamp::is_plausible`]). The caller must not
 /// pass a timestamp outside that range to [`Self::restore`].
@@ -106,10 +106,10 @@ impl HybridClock {
         self.wall_ms.saturating_add(passed).min(WALL_MS_MAX)
     }
 
-    /// Issues the timestamp for a new write: the wall clock's time, or later if needed to keep
-    /// timestamps increasing.
+    /// Issues the timestamp for a new write: the wall clock's time, or later if needed to exceed
+    /// all timestamps that this clock has issued or seen.
     ///
-    /// The result is always later than `held`, the timestamp of the key's newest version.
+    /// The result is always later than `held`, the latest timestamp among the key's versions.
     /// `limit_ms` is the latest wall clock time that is credible, given the peers' clocks (see
     /// [`limit_ms`]). If this node's wall clock is later, `limit_ms` is used instead.
     ///

@@ -145,9 +145,9 @@ impl Causal {
         }
     }
 
-    /// Emits a trace event for a reply to a client that depends only on writes that are already on
-    /// disk. Such a reply need not wait for the pending fsync. `detail` builds the event from the
-    /// vector clock of the writes on disk.
+    /// Emits a trace event for a reply that need not wait for the pending fsync, because it depends
+    /// only on writes that are already on disk. `detail` builds the event from the vector clock of
+    /// the writes on disk.
     pub(super) fn trace_durable(
         &mut self,
         detail: fn(VectorClock) -> CausalDetail,

@@ -60,8 +60,8 @@ pub struct RepairChunkId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub id: RepairChunkId,
-    /// The hash tree buckets whose entries the requesting node wants, each with its own hash of the
-    /// bucket. It found them by comparing its hashes with those in the previous chunk. The
+    /// The hash tree buckets whose entries the requesting node wants, because their hashes in the
+    /// previous chunk differed from its own. Each is paired with the requesting node's hash. The
     /// answering peer collects these buckets, and sends their entries in later chunks.
     pub differing: Vec<(Bucket, u64)>,
     pub query: RepairQuery,

@@ -32,8 +32,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// reply lists all of them in one line.
 const VERSIONS_MAX: usize = 1_024;
 
-/// The limit for the total size of a set's elements, in bytes. A read returns them all as one
-/// value. Half of the largest value leaves room for elements that other nodes add concurrently.
+/// The limit for the total size of a set's elements, in bytes. It is needed because a read returns
+/// them all as one value.
 const SET_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 
 /// The change that a client request makes to one key. It becomes a replicated write once it is

@@ -106,8 +106,8 @@ impl Causal {
     /// The disk space to reserve for the next WAL record, in bytes: the size of the unsaved
     /// changes.
     ///
-    /// A margin is added while this node fetches a peer's state. The peer's next chunk may show
-    /// that many local values are obsolete, and the record must list them all.
+    /// A margin is added while this node fetches a peer's state. Merging the peer's next chunk may
+    /// remove many local versions, and the record must list them all.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         let may_join = self.transfers.is_receiving() && self.store.keys() > 0;
         (self.steps.bytes + if may_join { JOIN_BYTES } else { 0 }) as u64

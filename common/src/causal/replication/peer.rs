@@ -87,8 +87,8 @@ pub(in crate::causal) struct CausalPeer {
     /// different hash of its keys.
     pub(in crate::causal) differing_beats: u32,
     /// Whether this peer needs no heartbeats for now. Both nodes are ready and have the same data,
-    /// and the peer has received a heartbeat that says so. Always `false` in a cluster that sends
-    /// heartbeats at every interval.
+    /// and the peer has confirmed a heartbeat with this node's current state. Always `false` in a
+    /// cluster that sends heartbeats at every interval.
     pub(in crate::causal) is_in_sync: bool,
 }
 

@@ -165,7 +165,8 @@ impl Causal {
     /// Each node normally sends its own writes. This node steps in if the writing node is
     /// unreachable, or if `member` has stopped receiving that node's writes.
     ///
-    /// - `before`: the `hears` list of the member's previous heartbeat.
+    /// - `before`: for each node, the last heartbeat that `member` had received from it, according
+    ///   to the previous heartbeat of `member`.
     /// - `is_overtaken`: this heartbeat was delayed, so that a newer acknowledgement arrived first.
     ///   Delayed heartbeats come in bursts, so they don't count as time without progress.
     pub(in crate::causal) fn choose_relays(

@@ -29,8 +29,7 @@ pub(in crate::causal) struct DelayedClock {
     /// have been replicated by now.
     overdue: VectorClock,
     /// The recent values of the tracked vector clock, oldest first, each with the time when it was
-    /// recorded. They show which writes have existed for [`OVERDUE_AFTER`], and so should have been
-    /// replicated.
+    /// recorded. Once a value is [`OVERDUE_AFTER`] old, it moves to the field `overdue`.
     samples: VecDeque<(Time, VectorClock)>,
 }
 

@@ -48,8 +48,8 @@ pub(super) struct MergedState {
     pub(super) store: Store,
     pub(super) donor_clock: VectorClock,
     pub(super) donor_lamport: u64,
-    /// The writes that arrived while the state transfer was running. They went only to the node's
-    /// live store, so the caller must apply them to the merged `store` too.
+    /// The writes that this node applied while the state transfer was running. They went only to
+    /// the node's live store, so the caller must apply them to the merged `store` too.
     pub(super) interim_writes: Vec<Arc<Write>>,
     /// The keys that the state transfer has changed, sorted.
     pub(super) changed: Vec<Key>,
