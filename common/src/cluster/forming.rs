@@ -195,10 +195,10 @@ impl ClusterFormation {
     /// further nodes that `caller` should contact. Returns `None` if `caller` tries to create a
     /// cluster, but can't be recorded as doing so.
     ///
-    /// `secret` is the secret that `caller` has authenticated with, or `None` if this node's
-    /// cluster does not know it.
+    /// `secret` is this cluster's record of the secret that `caller` has authenticated with, or
+    /// `None` if there is no such record.
     ///
-    /// This is the action `Ask` in `Forming.tla`.
+    /// This is the action `Ask` in `spec/Forming.tla`.
     pub fn answer(
         &mut self,
         own: &Hello,

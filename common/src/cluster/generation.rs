@@ -12,7 +12,7 @@ use crate::term::Index;
 /// The minimum amount by which `distdbd recover` advances the Raft log index.
 ///
 /// Recovery also advances the key revision, normally to a value derived from the wall clock. If
-/// that clock is wrong, the revision advances by at least this amount instead.
+/// that value is implausible or too low, the revision advances by this amount instead.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
 /// A number that distinguishes a Raft log from before a `distdbd recover` from a log after it. It

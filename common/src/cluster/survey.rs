@@ -280,8 +280,8 @@ impl Survey {
         self.responses.remove(&member);
     }
 
-    /// Iterates over the answers received so far. Each describes one member's Raft log and member
-    /// list.
+    /// Iterates over the descriptions that the queried members have sent of their Raft logs and
+    /// member lists. Other kinds of answer are skipped.
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {
             Response::Knows(knowledge) => Some(&**knowledge),

@@ -189,8 +189,8 @@ impl Accounts {
 
     /// Returns the etcd users, roles and authentication setting as rows for a snapshot or a backup.
     ///
-    /// A cluster that has never had a user or a role yields no rows. Older releases can therefore
-    /// still read its snapshots.
+    /// There are no rows until one of these is first changed. Older releases can therefore still
+    /// read the snapshots of a cluster that has never used accounts.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
         let users = self.users.iter().map(|(name, user)| Row::User(name.clone(), Arc::clone(user)));
         let roles =

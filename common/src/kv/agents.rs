@@ -145,8 +145,9 @@ pub enum Row {
 #[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
-    /// The requesting agent must retry later, because another agent has its name. If the other
-    /// agent can be replaced, the member that handles the request also proposes that to Raft.
+    /// The requesting agent must retry later, because another agent has its name. If both have the
+    /// same role, the member that handles the request also tries to replace the other agent. That
+    /// succeeds only once the other agent has been absent for long enough.
     AwaitsName {
         /// Whether the requesting agent had this name before.
         is_returning: bool,
@@ -329,8 +330,9 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // Refuse an agent that has used this invitation before. A revoked agent still has the
-            // invitation's token in its settings, and must not be able to enrol with it again.
+            // Refuse an agent that has used this invitation before, unless it returns after it
+            // expired or was replaced. A revoked agent still has the invitation's token in its
+            // settings, and must not be able to enrol with it again.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }
@@ -376,8 +378,8 @@ impl Agents {
 
     /// Applies the log entry at `index`, which enrols an agent or renews its enrolment.
     ///
-    /// Several members may propose the same request. The duplicates have no effect, because an
-    /// enrolment is renewed only when that is due.
+    /// Several members may propose the same request. A duplicate counts as a renewal, and is
+    /// ignored unless a renewal is due.
     pub(super) fn on_enrol_request(
         &mut self,
         enrol_request: &AgentEnrolRequest,
@@ -430,9 +432,9 @@ impl Agents {
         true
     }
 
-    /// Prevents the expired or replaced agents named `name` from enrolling again with their old
-    /// invitations. Such a return requires a record in `former`, so this deletes those records.
-    /// Returns one of them, if there were any.
+    /// Deletes the records in `former` of expired or replaced agents named `name`, so that those
+    /// agents can't enrol again with their old invitations. Returns one of the records, if there
+    /// were any.
     fn bar_former(&mut self, name: &NodeName) -> Option<AgentEnrolment> {
         let [first, last] = [u8::MIN, u8::MAX].map(|byte| (name.clone(), PublicKey([byte; 32])));
         let keys: Vec<_> = self.former.range(first..=last).map(|(key, _)| key.clone()).collect();

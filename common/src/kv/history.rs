@@ -578,9 +578,8 @@ impl Event {
 
     /// The estimated size of a change in bytes, without its user and the key's old value.
     ///
-    /// All releases must compute the same size, and older ones don't count the key's length. So the
-    /// length is added only for binary keys, which can be long, and which those releases don't
-    /// support.
+    /// The length of a text key is left out, so that all releases compute the same size. The length
+    /// of a binary key is added, because such a key can be long.
     fn base_weight(&self) -> u64 {
         CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
     }

@@ -120,9 +120,8 @@ impl Agents {
         self.awaited.contains_key(name)
     }
 
-    /// Records that a restore from a backup has extended `lease`, which belongs to a service of the
-    /// agent `name`. A restored agent must enrol again, and until then its services can't renew
-    /// their leases.
+    /// During a restore from a backup, records that `lease` is to be extended. The lease belongs to
+    /// a service of the agent `name`, and must last while that agent enrols again.
     ///
     /// Adds the agent if it is unknown. Returns `false`, without recording the lease, if the agent
     /// already has [`HELD_LEASES_MAX`] leases.
