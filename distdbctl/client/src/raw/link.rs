@@ -448,10 +448,9 @@ pub(crate) fn open_any<C>(
         match open(&sockets[*at]) {
             Err(error) if Awaits::Anyone.is_worth_it(&error) => {
                 *at = (*at + 1) % sockets.len();
-                // Choose the error to return if no socket opens. Prefer "no daemon", because the
-                // caller may then wait for that daemon to start. The other error, "unknown node
-                // name", suggests a typo. `is_known` is true for the first kind: the name is fine,
-                // but no daemon listens.
+                // Choose the error to return if no socket opens. Prefer "no daemon" (`is_known`) to
+                // "unknown node name", because the caller may wait for a stopped daemon to come
+                // back.
                 let is_known = Awaits::Known.is_worth_it(&error);
                 absent = Some(absent.filter(|_| !is_known).unwrap_or(error));
             }

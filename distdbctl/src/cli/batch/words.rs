@@ -204,8 +204,9 @@ impl ShellWords {
 /// Whether `quote`, between the texts `before` and `after`, is probably punctuation, as in `it's`,
 /// `users'`, `O'Brien`, `l'eau` or `5"`.
 ///
-/// If such a quote is not closed on its line, `distdbctl batch` stops. Otherwise the opening quote
-/// of a later multi-line value would close it, and that value's lines would run as commands.
+/// If such a quote is not closed on its line, `distdbctl batch` stops. If it read on, the opening
+/// quote of a later multi-line value would close the stray quote, and that value's lines would run
+/// as commands.
 fn is_punctuation(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);

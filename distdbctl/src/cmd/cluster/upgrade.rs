@@ -24,8 +24,8 @@ const LONG_HISTORY_VERSION: u32 = 3;
 
 /// Runs `upgrade finalize`.
 ///
-/// From cluster version 3 on, history is kept for 30 days instead of one hour, including deleted
-/// secrets. This warns about that, but only if the cluster was below version 3 before.
+/// From cluster version 3 on, history is by default kept for up to 30 days instead of one hour,
+/// including deleted secrets. This warns about that, but only if the upgrade introduces it.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     output: &mut CliOutputStreams,
@@ -41,7 +41,7 @@ pub(crate) fn run(
 /// Prepares `upgrade finalize` for `distdbctl batch`.
 ///
 /// An upgrade from below cluster version 3 prints a warning that history is now kept longer. A
-/// batch can't look up the old version first, so it assumes that the warning applies.
+/// batch can't look up the old version first, so it assumes that the version was below 3.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

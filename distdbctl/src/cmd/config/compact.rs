@@ -44,8 +44,8 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
 /// Runs the `compact` command, which deletes old history.
 ///
 /// A configuration rollout needs history to fall back to its last working configuration. So this
-/// warns about each rollout that has just lost that fallback. A `compact` line in `distdbctl batch`
-/// gives no such warning.
+/// warns about each rollout whose fallback is now gone. A `compact` line in `distdbctl batch` gives
+/// no such warning.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &CompactArgs,

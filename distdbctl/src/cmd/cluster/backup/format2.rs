@@ -445,9 +445,9 @@ impl LegacyBackupAttempt {
 
     /// Warns that the backup lacks the fencing tokens of released locks, if there may be any.
     ///
-    /// The daemon doesn't report released locks, so this counts revisions. Each key change uses
-    /// one, and so does each request that takes or queues for a lock. Subtract the key changes and
-    /// the current holders and waiters. Any revisions left over may belong to released locks.
+    /// The daemon doesn't report released locks, so this counts revisions. Taking or queueing for a
+    /// lock uses up a revision. Subtract the revisions that changed keys, and one for each current
+    /// holder or waiter. Any revisions left over may belong to released locks.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {

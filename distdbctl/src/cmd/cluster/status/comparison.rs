@@ -71,11 +71,11 @@ pub(super) struct SuspectPair {
     /// How often each difference between the two nodes' state hashes was seen. A difference is the
     /// XOR of the two hashes.
     ///
-    /// Writes in flight give another difference each time. So if one difference keeps recurring,
-    /// the nodes really hold different data.
+    /// Writes in flight give a new difference each time. So if one difference dominates, the nodes
+    /// really hold different data.
     ///
-    /// This works even while other replication modes are being written. A state hash is the XOR of
-    /// one hash per mode, so the modes that agree cancel out.
+    /// A real difference can recur even under load, because a state hash is the XOR of one hash per
+    /// replication mode. The modes in which the nodes agree cancel out.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 

@@ -84,8 +84,8 @@ fn search(
     while latest.len() < limit && floor < end {
         let missing = (limit - latest.len()) as u64;
         // Binary search: read the newer half of `lower_bound..end`, but no fewer than `missing`
-        // revisions. A key changes at most once per revision, so a narrower range could not supply
-        // all missing changes.
+        // revisions. A key changes at most once per revision, so `missing` revisions can't hold
+        // more changes than are needed.
         if let Some(lower_bound) = lower_bound {
             width = missing.max(end.saturating_sub(lower_bound) / 2);
         }

@@ -28,9 +28,9 @@ use common::ops::span::Span;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// The number of equal steps in which `history --prefix --limit N` walks back through the whole
-/// history. At each step it looks at the prefix's keys, and it stops once it has seen N changes.
-/// Only the history from there on must then be replayed.
+/// `history --prefix --limit N` walks back through the history in equal steps, until the prefix's
+/// keys show N changes. A step is the history's length divided by this number, but at least
+/// `STRIDE_MIN` revisions.
 const STRIDES: u64 = 64;
 
 /// The smallest step, in revisions, by which `history --prefix --limit N` walks back in search of
@@ -129,7 +129,7 @@ impl TailSearch {
     }
 
     /// Returns the revision from which to replay history to get the last `wanted` changes. Returns
-    /// `None` if the search must look further back first.
+    /// `None` if the search has not found that many changes.
     ///
     /// `samples` shows the keys at some past revisions. This adds up the changes between
     /// neighbouring samples, newest first, until there are enough.
@@ -174,9 +174,9 @@ impl TailSearch {
         let mut intervals = self.intervals().peekable();
         while let Some(interval) = intervals.next().filter(|_| missing > 0) {
             let proven = interval.proven_changes().min(missing);
-            // Only the two ends of `interval` were read, so changes inside it may have been
-            // overlooked. For example, a key may have been created and deleted again. Suspect that
-            // if the interval has known changes, follows one with deletions, or is unusually wide.
+            // Only the two ends of `interval` were read, so it may hide changes, such as a key that
+            // was created and deleted again. That is more likely if the interval has known changes,
+            // follows one with deletions, or is unusually wide.
             let follows_deletion = intervals.peek().is_some_and(SampleInterval::loses_keys);
             let is_suspect = proven > 0 || follows_deletion || interval.width() > self.stride();
             if is_suspect && interval.width() > proven.max(1) {

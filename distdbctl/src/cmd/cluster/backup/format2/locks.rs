@@ -15,8 +15,8 @@ use crate::term::client::CliNodeClient;
 /// The lock requests found in the files of a 0.1 daemon, which has no operation to list its locks
 /// for a backup. Maps `lock name -> requesting lease -> shared or exclusive`.
 ///
-/// The last part is `None` if the files show both a shared and an exclusive request. That can
-/// happen because the log also has failed requests and released locks.
+/// The last part is `None` if the files show both kinds of request for that lease. That can happen
+/// because the log also has released locks, and requests that had no effect.
 pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// Finds the daemon's data directory through the `LOCK` file that its process has open. Returns
