@@ -36,7 +36,7 @@ const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE 
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
 /// Variables that an interactive shell expands when it shows a prompt or message. A value such as
-/// `$(cmd)` would run a command, so it is omitted from a .env file.
+/// `$(cmd)` could run a command, so it is omitted from a .env file.
 const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
     PS3 RPROMPT RPROMPT2 RPS1 RPS2 SPROMPT";
 

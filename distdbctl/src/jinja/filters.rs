@@ -24,8 +24,8 @@ use crate::jinja::{methods, operators, prefix_map, range, string_format};
 pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
 /// A Jinja filter that needs special treatment: its name and its implementation. The implementation
-/// gets MiniJinja's `State`, so that it can call other filters. It may also receive undefined
-/// arguments, which other filters never do.
+/// gets MiniJinja's `State`, so that it can call other filters. Unlike a `NamedJinjaFilter`, it may
+/// receive undefined arguments.
 type StatefulJinjaFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
 const TABLES: [&[NamedJinjaFilter]; 8] = [

@@ -119,8 +119,8 @@ impl TemplateKeyReader {
     /// Dummies are used only in a trial run, whose purpose is to collect keys to fetch in one
     /// batch.
     ///
-    /// The first key that is neither cached nor queued for fetching gets a dummy, and is queued.
-    /// From then on, everything not yet read gets a dummy too. The template may be on a wrong
+    /// An unread key that is neither cached nor queued for fetching gets a dummy, and is queued.
+    /// After the first dummy, everything not yet read gets one too. The template may be on a wrong
     /// branch by then, so real reads could be wasted.
     fn guesses(&self, selection: &Selection) -> bool {
         let Some(has_guessed) = &self.has_guessed else { return false };

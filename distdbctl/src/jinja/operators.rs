@@ -126,7 +126,7 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
 /// stack.
 ///
 /// If one operand is marked as safe for HTML, Jinja2 escapes the other, even with autoescaping off.
-/// That is surprising, so it is refused.
+/// That is surprising, so the sum is refused if the escaping would change any text.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
@@ -141,8 +141,7 @@ fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Val
 /// Checks a template's `left * right` at run time. Like Python, it refuses to multiply a string or
 /// list by a float.
 ///
-/// The check has consumed the operands, so it returns them for the multiplication itself. They are
-/// reversed, which is the order in which MiniJinja pushes them back onto its stack.
+/// Returns the operands in reverse order, so that MiniJinja can push them back onto its stack.
 fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
     let both = vec![right, left];
     if both.iter().any(|operand| python::as_float(operand).is_some())

@@ -64,8 +64,8 @@ static CATCHES_REAL_TIME: OnceLock<bool> = OnceLock::new();
 /// Set only in `elect` and queue workers, by [`become_standby`]: whether the process had a
 /// controlling terminal at that time.
 ///
-/// It helps to interpret SIGHUP. If the terminal has disappeared since, the signal means a hangup.
-/// Otherwise it is a request to reload.
+/// It helps to interpret a SIGHUP from another process. If the terminal has disappeared since, the
+/// signal means a hangup. Otherwise it is a request to reload.
 static STANDBY_HAD_TERMINAL: OnceLock<bool> = OnceLock::new();
 
 /// Reads the signals that have arrived.
@@ -154,9 +154,9 @@ impl UnixSignalReader {
         // like any other.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        // The signalfd also covers the signals that may later be forwarded to a user's command. It
-        // receives only blocked signals, so those keep their normal effect until
-        // `catch_for_command` blocks them.
+        // The signalfd also covers the signals that may later be forwarded to a user's command.
+        // These keep their normal effect until `catch_for_command` blocks them, because a signalfd
+        // receives only blocked signals.
         let readable = with_real_time(always_caught().chain(CAUGHT_FOR_COMMAND.iter().copied()));
         let blocked = SigSet::from_iter(always_caught()).thread_block();
         let fd = blocked.and_then(|()| SignalFd::with_flags(&readable, flags));
@@ -309,8 +309,9 @@ impl ProcessTermination {
     }
 }
 
-/// The last step of `main`, after all cleanup. Returns `exit`, unless distdbctl has caught a signal
-/// such as Ctrl-C. In that case, this process kills itself with the signal.
+/// The last step of `main`, after all cleanup. Normally returns `exit`. But if distdbctl has caught
+/// a terminating signal from the terminal, such as Ctrl-C, it kills itself with that signal. In
+/// some cases, it does so for a SIGINT from another process too.
 ///
 /// That matters to a calling shell script, which aborts after Ctrl-C only if its child dies of the
 /// signal.

@@ -216,9 +216,8 @@ impl KeyFollower {
             return KeySource::Majority;
         }
         // Trust the watch events only if the user may still read the keys. Suppose a permission was
-        // just revoked. The node hides changes at once, but ends the watch slightly later, so the
-        // `progress` call above may have succeeded. Call `progress` again: it fails once a watch
-        // has ended.
+        // just revoked. The node hides changes at once, but may end the watch only after answering
+        // the `progress` call above. So call `progress` again: it fails once a watch has ended.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };

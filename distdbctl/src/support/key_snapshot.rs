@@ -367,8 +367,8 @@ impl LazyKeyValueSnapshot {
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
         let mut items = Vec::new();
-        // The first read has fixed the revision at which all keys in raft mode are wanted. Any node
-        // that has reached this revision can serve them. So use a session read, which saves a round
+        // Once a read has fixed the revision for all keys in raft mode, any node that has reached
+        // this revision can serve them. So use a session read from then on, which saves a round
         // trip to the Raft leader.
         let min_revision = self.read.revision.filter(|_| self.freshness != Some(Read::Stale));
         let read = if min_revision.is_some() { Some(Read::Session) } else { self.freshness };

@@ -30,8 +30,8 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     /// The instructions that a `break` or `continue` must run first, in reverse order. They close
     /// the scopes, such as `with` blocks, that are open inside the innermost loop.
     ///
-    /// A `Return` in this list is never run. It means that `break` and `continue` are not supported
-    /// here.
+    /// A `Return` in this list is never run. It marks the `else` branch of a recursive loop, where
+    /// `break` and `continue` are refused.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,

@@ -67,8 +67,8 @@ fn write(arguments: &[Value], width: Option<usize>, is_sorted: bool) -> Result<S
         Some(value) if value.kind() == ValueKind::Bool => Some(value.is_true().into()),
         Some(_) => Some(indent.size()?),
     };
-    // Ansible's `to_nice_json` ignores the argument `separators`, so do the same. Only that filter
-    // passes a default indentation in `width`.
+    // In recent versions of Ansible, `to_nice_json` ignores the argument `separators`, so do the
+    // same. Only that filter passes a default indentation in `width`.
     let given = separators.optional().filter(|_| width.is_none()).map(python::items).transpose()?;
     let (comma, colon) = match given.as_deref() {
         None => (if indent.or(width).is_some() { "," } else { ", " }.to_owned(), ": ".to_owned()),

@@ -61,8 +61,8 @@ impl RegexSearch {
             if whole.is_empty() {
                 let Some(next) = self.text[start..].chars().next() else { break };
                 // The match was empty, and the search will skip to the next character. Python would
-                // instead retry here for a non-empty match. The results can differ only if the
-                // pattern has `|` or lazy repetition, so refuse such patterns.
+                // instead retry here for a non-empty match. A pattern with `|` or lazy repetition
+                // could have one, so refuse such patterns.
                 if ["|", "*?", "??", "}?"]
                     .iter()
                     .any(|operator| self.regex.as_str().contains(operator))

@@ -24,9 +24,8 @@ use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The time allowed for connecting to a node to revoke a lease that is about to expire. A lease
-/// with more time left gets that time instead. This can be short, because a live node accepts a
-/// connection at once.
+/// The minimum timeout for revoking a lease, which applies if the lease is about to expire or is
+/// presumed lost. It can be short, because a live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
 
 /// The least time allowed for granting a lease, however short the wait for the lock is.

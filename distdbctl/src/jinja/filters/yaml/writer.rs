@@ -7,8 +7,8 @@ use crate::jinja::filters::{json, yaml};
 use crate::jinja::python::{self, is_list, is_map};
 use crate::jinja::range;
 
-/// The longest field name that the YAML filters accept. Ansible writes longer names in a different
-/// syntax, `? name`, which this writer does not implement.
+/// The longest field name that the YAML filters accept. PyYAML, which Ansible uses, may write a
+/// longer name in the syntax `? name`, which this writer does not implement.
 const NAME_BYTES_MAX: usize = 122;
 
 /// Implements the filters `to_yaml` and `to_nice_yaml`. `step` is the default for their argument
