@@ -108,10 +108,12 @@ impl Causal {
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
         self.deletions.all = all;
         for deletion in late {
-            let message = format!(
-                "ran out of disk space, or of memory for a state transfer, after deleting {} keys",
-                deletion.deleted
-            );
+            let cause = if self.transfers.admits_client_writes() {
+                "ran out of disk space"
+            } else {
+                "had to wait for this node's sync from a peer"
+            };
+            let message = format!("{cause} after deleting {} keys", deletion.deleted);
             self.end_deletion(&deletion, Failure::new(ErrorCode::Timeout, message), effects);
             self.parked.wake(deletion.request.connection);
         }

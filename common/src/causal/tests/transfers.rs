@@ -202,6 +202,30 @@ fn a_transfer_that_a_crash_cuts_short_has_no_effect() {
     cluster.assert_equal();
 }
 
+/// A node buffers the writes that it applies during a transfer, up to 128 MiB. A prefix deletion
+/// that fills this buffer can't go on, and its error must not blame the disk.
+#[test]
+fn a_deletion_that_a_transfer_holds_up_names_the_transfer() {
+    const MIB: usize = 1024 * 1024;
+    let mut cluster = with_a_large_state_to_take_over();
+    transfer(&mut cluster, |_, message| !matches!(message, Message::SyncChunk(_)));
+    cluster.put(2, "large", &"x".repeat(MIB / 2));
+    for _ in 0..126 {
+        cluster.put(2, "large", &"x".repeat(MIB));
+    }
+    // These puts leave room for only a part of their deletions.
+    for n in 0..2_500 {
+        cluster.put(2, &format!("old/{n:0200}"), "v");
+    }
+
+    let all = Request::delete(Selection::Prefix("old/".to_owned()));
+    let deletion = cluster.call(2, Call { timeout: Some(HEARTBEAT), ..Call::new(all) });
+    cluster.pass(2 * HEARTBEAT);
+
+    let Some(Err(failure)) = cluster.reply(deletion) else { panic!("the deletion must time out") };
+    assert!(failure.message.starts_with("had to wait for this node's sync"), "{failure:?}");
+}
+
 /// "Deliver every message twice", including those of transfers.
 #[test]
 fn a_transfer_bears_that_every_message_comes_twice() {
