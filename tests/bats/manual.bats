@@ -154,6 +154,7 @@ mode=raft
 
 @test "help changelog prints the changelog, which bare programs have no file for" {
     ctl help changelog | cmp - "$root/distdbd/CHANGELOG.md"
+    ctl help changelog 0.7.0 | cmp - "$root/distdbd/CHANGELOG.md"
 }
 
 @test "distdbctl without a command fits on a screen of 24 lines" {

@@ -16,7 +16,7 @@ use crate::term::manual::render;
 use crate::term::output::{self, CliOutputStreams};
 
 /// What `help changelog` prints. Upgrading begins with reading the changelog, so the program
-/// carries a copy: `cargo install` and the container image install no documentation files.
+/// carries a copy: `cargo install` and the container image install no changelog file.
 const CHANGELOG: &str = include_str!("../../../distdbd/CHANGELOG.md");
 
 pub(crate) fn help(
@@ -25,7 +25,7 @@ pub(crate) fn help(
 ) -> Result<CliExitCode, CliError> {
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
-    } else if help.topic == ["changelog"] {
+    } else if help.topic.first().is_some_and(|topic| topic == "changelog") {
         CHANGELOG.to_owned()
     } else if let Some(topic) = help.topic.first() {
         output::terminal().page(&pages::page(topic).ok_or_else(|| unknown_topic_error(topic))?)
