@@ -70,7 +70,7 @@ begin_demotion() {
     export DISTDB_ELECTION_TIMEOUT=$((700 * slowness))ms
     start_members 3
     join node4 --observer
-    for _ in 1 2 3; do crash node3; done
+    crash_until_flapping node3 4
     eventually explains node4 'node3 keeps failing'
     ctl --node node4 fault isolate
     eventually refute explains node1 'keeps failing'

@@ -142,7 +142,7 @@ restart() {
 
 @test "health fails beside a crash loop that no observer can end" {
     start_members 3
-    for _ in 1 2 3; do crash node3; done
+    crash_until_flapping node3 3
     fails_health_with node1 'node3 keeps failing'
     explains node2 'node3 keeps failing'
 }

@@ -48,6 +48,15 @@ crash() {
     wait_for "$1" synced
 }
 
+# crash_until_flapping NAME MEMBERS: three crashes that each of the MEMBERS counts. A member counts a
+# crash only when the node reconnects to it, and the node can be synced before that.
+crash_until_flapping() {
+    for _ in 1 2 3; do
+        crash "$1"
+        wait_for "$1" "members=$2"
+    done
+}
+
 is_healthy() {
     ctl --node "$1" health >/dev/null
 }
