@@ -76,7 +76,7 @@ pub enum Event {
         session: u64,
         /// The number of keys in the chunk.
         entries: usize,
-        /// How many of the received keys were news to this node, and so changed its state.
+        /// How many of the received keys changed the state of this node.
         won: usize,
         done: bool,
     },

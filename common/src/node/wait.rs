@@ -189,7 +189,7 @@ impl Node {
     }
 
     /// Announces that the node will stop. Returns the connections of the clients that were waiting
-    /// for this news.
+    /// for that announcement.
     ///
     /// This method exists only to keep the public API compatible. New code should pass
     /// `Input::AnnounceStop` to the node.

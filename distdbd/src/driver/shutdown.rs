@@ -169,7 +169,7 @@ impl Driver {
         }
     }
 
-    /// Handles the news, from the member at `address`, that this node was removed from the cluster.
+    /// Handles a report from the member at `address` that this node was removed from the cluster.
     ///
     /// The removal is not saved to disk, so that it can be undone. Suppose that the operator ran
     /// `distdbd recover` on that member, although this node has newer data. This node must then
