@@ -70,30 +70,46 @@ hold_and_wait() {
     expect 1 ctl leader l
 }
 
-# run_unit NAME HOST: runs the commands of one of the recipe's units, and records a reboot.
+# Installs the manual's recipe. The host name of MACHINE is in the file `name.MACHINE`, if that
+# exists. A reboot is noted in `rebooted`, or in `refused` while the file `inhibited` exists.
+install_reboot_recipe() {
+    export PATH=$dir/fake:$bin:$PATH DESTDIR=$dir/root
+    sed -n '/^### Rebooting one machine/,/^## /p' "$root/distdbctl/manual/commands/coordinate.md" |
+        awk '/^```/ { is_code = !is_code; next } is_code && !/^systemctl/' |
+        sed -E "s#([ =])/(usr/local/bin|etc/systemd)/#\1$DESTDIR/\2/#; s#/bin/systemctl#systemctl#" >recipe
+    mkdir -p fake "$DESTDIR"/{usr/local/bin,etc/systemd/system}
+    cat >fake/hostname <<'END'
+#!/bin/sh
+{ cat "name.$MACHINE" 2>/dev/null || echo "$MACHINE"; } | tee -a "names.$MACHINE"
+END
+    cat >fake/systemctl <<'END'
+#!/bin/sh
+[ ! -e inhibited ] || { echo "$MACHINE" >>refused; exit 1; }
+echo "$MACHINE" >>rebooted
+END
+    chmod +x fake/*
+    sh -e recipe
+    eventually ctl health
+}
+
+# run_unit NAME MACHINE: runs the commands of one of the recipe's units.
 run_unit() {
-    local unit=$DESTDIR/etc/systemd/system/$1.service
-    sed -n "s/%H/$2/; s|/bin/systemctl reboot|echo $2 >>rebooted|; s/^ExecStart=//p" "$unit" | sh -e
+    sed -n 's/^ExecStart=//p' "$DESTDIR/etc/systemd/system/$1.service" |
+        env -u DISTDB_NODE MACHINE="$2" sh -e
 }
 
 @test "the manual's units reboot one machine at a time" {
-    export PATH=$bin:$PATH DESTDIR=$dir/root
-    sed -n '/^### Rebooting one machine/,/^## /p' "$root/distdbctl/manual/commands/coordinate.md" |
-        awk '/^```/ { is_code = !is_code; next } is_code && !/^systemctl/' |
-        sed -E "s#([ =])/(usr/local/bin|etc/systemd)/#\1$DESTDIR/\2/#" >recipe
-    mkdir -p "$DESTDIR"/{usr/local/bin,etc/systemd/system}
-    sh -e recipe
-    eventually ctl health
+    install_reboot_recipe
     # A boot without the lock.
     run_unit reboot-unlock node2
-    DISTDB_NODE=node2 run_unit locked-reboot node2
-    DISTDB_NODE=node3 background run_unit locked-reboot node3
+    run_unit locked-reboot node2
+    background run_unit locked-reboot node3
     next=$helper
     eventually wait_behind reboot 1
 
     address=$(address node2)
     kill_node node2
-    DISTDB_NODE=node2 background run_unit reboot-unlock node2
+    background run_unit reboot-unlock node2
     eventually sees_down node1 node2
     [ "$(ctl leader reboot)" = node2 ]
     [ "$(cat rebooted)" = node2 ]
@@ -104,5 +120,44 @@ run_unit() {
     [ "$(paste -sd ' ' rebooted)" = 'node2 node3' ]
     [ "$(ctl leader reboot)" = node3 ]
     # A unit that is started again before the reboot still has its lock.
-    DISTDB_NODE=node3 run_unit locked-reboot node3
+    run_unit locked-reboot node3
+}
+
+@test "machines that get their host names late in the boot share no reboot lease" {
+    install_reboot_recipe
+    run_unit locked-reboot node2
+    echo localhost | tee name.node2 >name.node3
+    background run_unit reboot-unlock node2
+    background run_unit locked-reboot node3
+    next=$helper
+    eventually grep -q localhost names.node2
+    eventually grep -q localhost names.node3
+    rm name.node3
+    eventually wait_behind reboot 1
+    [ "$(ctl leader reboot)" = node2 ]
+    [ "$(cat rebooted)" = node2 ]
+    rm name.node2
+    end_of "$next"
+    [ "$(paste -sd ' ' rebooted)" = 'node2 node3' ]
+}
+
+@test "an inhibited reboot is retried, but only with the lock" {
+    install_reboot_recipe
+    touch inhibited
+    background run_unit locked-reboot node2
+    next=$helper
+    eventually test -e refused
+    # The machine's lease ends, and the lock passes on.
+    ctl lease grant 1h --id a
+    background ctl lock reboot --lease a
+    eventually wait_behind reboot 1
+    ctl lease revoke "$(ctl leader reboot -o json | jq -r .lease)"
+    end_of "$helper"
+    eventually wait_behind reboot 1
+    rm inhibited
+    [ ! -e rebooted ]
+    ctl lease revoke a
+    end_of "$next"
+    [ "$(cat rebooted)" = node2 ]
+    [ "$(ctl leader reboot)" = node2 ]
 }

@@ -147,7 +147,7 @@ start_unit() {
         text=$(sed "s|%i|${1#*@}|g; s|/usr/local/bin/||; s#\([= ]-\?\)/\(etc\|var\)/#\1$DESTDIR/\2/#g
             s| /run/distdb| $DISTDB_RUNTIME_DIR|" "$root/distdbd/systemd/${1%@*}@.service")
     else
-        text=$(sed "s|%H|$HOSTNAME|g" "$file")
+        text=$(<"$file")
         mapfile -t settings < <(sed -n 's/^Environment=//p' <<<"$text" | xargs -r printf '%s\n')
     fi
     file=$(sed -n 's/^EnvironmentFile=//p' <<<"$text")

@@ -215,9 +215,13 @@ fail_after_missing() {
 @test "the manual's units name their node, and those with --rollout have OOMPolicy=kill" {
     for page in commands/jobs rollouts tutorial; do
         page=$root/distdbctl/manual/$page.md
-        [ "$(grep -c '^Environment=DISTDB_NODE=%H$' "$page")" = "$(grep -c '^ExecStart=distdbctl' "$page")" ]
+        [ "$(grep -c '^Environment=DISTDB_NODE=' "$page")" = "$(grep -c '^ExecStart=distdbctl' "$page")" ]
         [ "$(grep -c '^OOMPolicy=kill$' "$page")" = "$(grep -c '^ExecStart=distdbctl exec' "$page")" ]
     done
+}
+
+@test "no unit depends on the host name that systemd sees at boot" {
+    refute grep -rE '^[A-Z][A-Za-z]+=.*%[Hlq]' "$root"/{README.md,distdbctl/manual,distdbd/systemd,tests/rehearsal}
 }
 
 @test "rollout names its columns only on a terminal" {

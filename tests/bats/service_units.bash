@@ -17,7 +17,7 @@ systemctl() {
 # unit_setting UNIT NAME: a line for each value in the administrator's unit file and its drop-ins.
 unit_setting() {
     cat "$DESTDIR/etc/systemd/system/$1".service{,.d/*.conf} 2>/dev/null |
-        sed -n "s/%H/$HOSTNAME/g; s/^$2=//p"
+        sed -n "s/^$2=//p"
 }
 
 # Each unit's process gets RELEASE, the version of the package that was installed at its start.

@@ -56,7 +56,7 @@ useradd --groups distdb app
 $run --unit watch -p StandardOutput=append:/srv/watch-machine$1 $watch socket/
 $run --unit quiet -p StandardOutput=append:/srv/watch-machine$1-quiet $watch quiet/
 $run --unit writer /opt/writer.sh
-cp /opt/job.service /etc/systemd/system
+sed "s/@HOSTNAME@/\$(hostname)/" /opt/job.service >/etc/systemd/system/job.service
 systemctl start job
 END
 }
