@@ -64,9 +64,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
         Refused::Condition { mod_revision } => condition_failed(&format!(
             "the condition is false: the key was last modified at revision {mod_revision}"
         )),
-        Refused::Fenced => {
-            condition_failed("the lock has passed to another client, or the token is invalid")
-        }
+        Refused::Fenced => Failure::fenced(),
         Refused::NoLease => {
             let message = "no such lease; it may have expired or been revoked";
             Failure::new(ErrorCode::LeaseLost, message)

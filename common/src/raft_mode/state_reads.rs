@@ -17,7 +17,7 @@ use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::forming::SecretList;
 use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
-use crate::ops::locks::{Leader, LeaseList, LeaseShow};
+use crate::ops::locks::{Leader, LeaseList, LeaseShow, Sharing};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::{Request, unknown};
 use crate::ops::scan::Scan;
@@ -304,12 +304,15 @@ fn holder(state: &State, name: &Key) -> Holder {
     let held = state.locks.held(name);
     let value = held.first.map(|(_, claim)| claim.value.clone());
     let (value, value_b64) = value.map_or((None, None), bytes::split);
+    let sharing = held.first.map(|(_, claim)| claim.sharing);
     Holder {
         found: held.first.is_some(),
         token: held.first.map(|(token, _)| token),
         value,
         value_b64,
         lease: held.first.map(|(_, claim)| claim.lease),
+        shared: sharing == Some(Sharing::Shared),
+        slots: if let Some(Sharing::Slots(slots)) = sharing { Some(slots) } else { None },
         holders: held.holders as u64,
         waiting: held.waiting as u64,
     }

@@ -30,6 +30,9 @@ pub(crate) struct CliError {
     pub(crate) revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) floor: Option<NonZeroU64>,
+    /// Whether a write was refused because its fencing token is not valid.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fenced: bool,
     /// A one-line description for the user.
     pub(crate) message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,6 +115,7 @@ impl CliError {
             context: None,
             revision: 0,
             floor: None,
+            fenced: false,
             message,
             retry_after_ms: None,
             hint: None,
@@ -212,11 +216,22 @@ impl CliError {
 
 impl From<Failure> for CliError {
     fn from(failure: Failure) -> Self {
-        let Failure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
+        let Failure { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint } =
             failure;
         let code = CliErrorCode::Node(code);
         let context = context.map(Into::into);
-        Self { code, applied, acks, context, revision: 0, floor, message, retry_after_ms, hint }
+        Self {
+            code,
+            applied,
+            acks,
+            context,
+            revision: 0,
+            floor,
+            fenced,
+            message,
+            retry_after_ms,
+            hint,
+        }
     }
 }
 
@@ -252,6 +267,7 @@ impl From<CliError> for Error {
             context,
             revision,
             floor,
+            fenced,
             message,
             retry_after_ms,
             hint,
@@ -265,7 +281,7 @@ impl From<CliError> for Error {
         };
         let context = context.map(Into::into);
         let details =
-            Failure { code, applied, acks, context, floor, message, retry_after_ms, hint };
+            Failure { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint };
         Self::from_parts(kind, revision, details)
     }
 }

@@ -80,6 +80,12 @@ impl Error {
         self.details.floor.map(Into::into)
     }
 
+    /// Returns whether the write was refused because its fencing token is not valid. The code is
+    /// `condition_failed`, as for a false condition, but a retry with the same token fails too.
+    pub fn is_fenced(&self) -> bool {
+        self.details.fenced
+    }
+
     /// Replaces the hint.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {

@@ -186,6 +186,10 @@ pub struct Failure {
     /// With the error code `compacted`: the oldest revision that the history still has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<NonZeroU64>,
+    /// With the error code `condition_failed`: true if the write's fencing token is not valid. A
+    /// retry with the same token fails too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fenced: bool,
     /// A one-line, human-readable description of the error.
     pub message: String,
     /// How long to wait before a retry, in milliseconds.
@@ -206,6 +210,7 @@ struct ReceivedFailure {
     acks: Option<Vec<NodeName>>,
     context: Option<String>,
     floor: Option<NonZeroU64>,
+    fenced: Option<bool>,
     message: String,
     retry_after_ms: Option<u64>,
     hint: Option<Box<str>>,
@@ -213,8 +218,19 @@ struct ReceivedFailure {
 
 impl From<ReceivedFailure> for Failure {
     fn from(received: ReceivedFailure) -> Self {
-        let ReceivedFailure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
-            received;
+        let ReceivedFailure {
+            code,
+            applied,
+            acks,
+            context,
+            floor,
+            fenced,
+            message,
+            retry_after_ms,
+            hint,
+        } = received;
+        // During a rolling upgrade, a daemon of 0.7.0 marks a lost fence only by its message.
+        let fenced = fenced.unwrap_or(message == FENCED_MESSAGE);
         let (code, message) = match code {
             KnownOrUnknown::Known(code) => (code, message),
             KnownOrUnknown::Unknown(code) => (
@@ -223,9 +239,11 @@ impl From<ReceivedFailure> for Failure {
             ),
         };
         let applied = applied.map(|word| word.known().unwrap_or(Applied::Unknown));
-        Self { code, applied, acks, context, floor, message, retry_after_ms, hint }
+        Self { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint }
     }
 }
+
+const FENCED_MESSAGE: &str = "the lock has passed to another client, or the token is invalid";
 
 impl Failure {
     /// Creates the failure of a request that had no effect.
@@ -243,6 +261,7 @@ impl Failure {
             acks: None,
             context: None,
             floor: None,
+            fenced: false,
             message,
             retry_after_ms: None,
             hint: None,
@@ -252,6 +271,11 @@ impl Failure {
     /// Creates a `bad_request` failure, for a malformed request.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::BadRequest, message)
+    }
+
+    /// Creates the failure of a write whose fencing token is not valid.
+    pub fn fenced() -> Self {
+        Self { fenced: true, ..Self::new(ErrorCode::ConditionFailed, FENCED_MESSAGE) }
     }
 
     /// Adds advice on how the user can fix the failure.
@@ -272,6 +296,16 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_fence_is_told_from_a_false_condition_even_without_the_field() {
+        let is_fenced = |message: &str| {
+            let json = serde_json::json!({ "code": "condition_failed", "message": message });
+            serde_json::from_value::<Failure>(json).unwrap().fenced
+        };
+        assert!(is_fenced("the lock has passed to another client, or the token is invalid"));
+        assert!(!is_fenced("the condition is false: the key does not exist"));
+    }
 
     #[test]
     fn a_code_is_spelled_alike_in_text_and_in_json() {

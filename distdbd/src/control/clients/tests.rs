@@ -96,8 +96,17 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
     let token = Some(7);
-    let holder =
-        Holder { found: true, token, value, value_b64, lease: None, holders: 1, waiting: 0 };
+    let holder = Holder {
+        found: true,
+        token,
+        value,
+        value_b64,
+        lease: None,
+        shared: false,
+        slots: None,
+        holders: 1,
+        waiting: 0,
+    };
     let leader = Request::Leader(Leader { after: Some(1), ..Leader::new(key()) });
     for sequence in 0..10 {
         let reply = Reply::Holder(holder.clone());

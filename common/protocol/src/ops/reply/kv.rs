@@ -202,6 +202,12 @@ pub struct Holder {
     /// The lease with which the holder acquired the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
+    /// True if the first holder has asked for a shared lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
+    /// The number of slots that the first holder has asked for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots: Option<u32>,
     /// The number of holders.
     pub holders: u64,
     /// The number of clients that are waiting for the lock.
