@@ -21,6 +21,7 @@ mod python;
 mod range;
 pub(crate) mod render_error;
 mod string_format;
+mod truth;
 
 use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,6 +35,7 @@ use common::text::CONVERT_HINT;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
+use crate::jinja::compiler::header::SplitTemplate;
 use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
 use crate::jinja::compiler::program::CompiledTemplate;
 use crate::jinja::compiler::{header, name_check};
@@ -66,6 +68,8 @@ pub(crate) struct JinjaTemplate {
     name: String,
     syntax: SyntaxConfig,
     literals: ExtractedJinjaLiterals,
+    /// The line breaks at the end of the template.
+    ending: String,
     /// What to add to line numbers in messages: 1 if the template's first line was a `#jinja2:`
     /// header, which is removed before parsing, and else 0.
     lines_skipped: usize,
@@ -98,7 +102,7 @@ impl JinjaTemplate {
             let line = valid.split(|byte| *byte == b'\n').count();
             Failure::bad_request(format!("{name}, line {line}: it is not UTF-8; {CONVERT_HINT}"))
         })?;
-        let (syntax, body) = header::split(&source)
+        let SplitTemplate { syntax, body, ending } = header::split(&source)
             .map_err(|why| Failure::bad_request(format!("{name}, line 1: {why}")))?;
         let lines_skipped = usize::from(body.len() < source.len());
         let locate = |error: TemplateError| {
@@ -116,7 +120,15 @@ impl JinjaTemplate {
             .into_iter()
             .map(|(prefix, why)| (prefix, locate(why)))
             .collect();
-        Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, suspect_prefixes })
+        let ending = ending.to_owned();
+        Ok(Self {
+            name: name.to_owned(),
+            syntax,
+            literals,
+            ending,
+            lines_skipped,
+            suspect_prefixes,
+        })
     }
 
     /// Renders the template. Returns the text, and `snapshot` with the keys that were read for it.
@@ -187,13 +199,16 @@ impl JinjaTemplate {
         let mut environment = environment();
         functions::add(&mut environment, snapshot, has_guessed, node);
         let program = CompiledTemplate::compile(&self.literals, &self.syntax)
-            .expect("it has compiled before");
-        let text = program.run(&environment).map_err(|error| {
+            .expect("it has compiled before")
+            .adapted(&self.literals);
+        let mut text = program.run(&environment).map_err(|error| {
             if error.kind() != ErrorKind::UndefinedError {
                 return error;
             }
-            program.without_index_checks().run(&environment).err().unwrap_or(error)
+            let clearer = program.without_index_checks().run(&environment).err();
+            clearer.filter(|clearer| clearer.line() == error.line()).unwrap_or(error)
         })?;
+        header::restore_ending(&mut text, &self.ending);
         arguments::check_length(text.len())?;
         Ok(text.into_bytes())
     }
@@ -255,6 +270,8 @@ fn environment<'a>() -> Environment<'a> {
     environment.add_function("dict", maps::dict);
     environment.add_function("joiner", minijinja_contrib::globals::joiner);
     environment.add_function("range", range::range);
+    // MiniJinja's `debug()` would print values of any size, without counting steps.
+    environment.remove_global("debug");
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_fuel(Some(STEPS_MAX));

@@ -130,3 +130,53 @@ TEMPLATE
     ctl render --jinja jinja file --once
     [ "$(paste -d ' ' - - - - <file | uniq -c | xargs)" = '20000 up up 20000 True True False True up 20000 1' ]
 }
+
+# The template gives this text.
+gives() {
+    expect 0 ctl render --jinja <(printf '%s' "$1") - --once
+    [ "$output" = "$2" ] || { echo "$1: $output, not $2" && false; }
+}
+
+@test "a setting has the truth that it had in YAML" {
+    printf '%s\n' 'a: false' 'b: 0' 'c: False' 'd: []' 'e:' 'f: 0.0' 'g: true' 'h: 10' 'i: none' >f.yaml
+    ctl apply f.yaml app/
+    echo false | ctl put app/j -
+    for use in '1 if x else 0' '0 if not x else 1' '(x and 1) | ternary(1, 0)' '0 if (x or "z") == "z" else 1' \
+        '0 if x | default("z", true) == "z" else 1' '[x] | select | length' '1 - [x] | reject | length' \
+        '[{"a": x}] | selectattr("a") | length' 'x is truthy | int' '1 - x is falsy | int' \
+        '[x] is any | int' '[x] is all | int' '(false or x) | ternary(1, 0)'; do
+        gives "{% for x in keys('app/').values() %}{{ $use }}{% endfor %}" 0000001110
+    done
+    gives '{% if key("app/a") %}a{% elif key("app/b") %}b{% elif key("gone", "0") %}c{% endif %}' ''
+    DEBUG=0 gives '{% if env("DEBUG") %}a{% endif %}{% if key("app/b") | string %}b{% endif %}' b
+    gives '{% set x = key("app/a") %}{{ x }} {{ x == false }} {{ x is false }} {{ x in [false] }}' \
+        'false True True True'
+    gives '{{ key("app/g") != true }} {{ [1, 2] | sort(reverse=key("app/a")) }}' 'False [1, 2]'
+}
+
+@test "the truth of no and off is refused, unless the template says how to read it" {
+    for word in no Off; do
+        ctl put x $word
+        for use in '1 if key("x")' 'not key("x")' 'key("x") or 1' 'key("x") | ternary(1, 2)'; do
+            expect 65 ctl render --jinja <(echo "{{ $use }}") - --once
+            [[ $stderr == *'line 1: '*'| bool'* ]]
+        done
+        gives '{{ key("x") }} {{ key("x") | bool }} {{ key("x") != "" }}' "$word False True"
+    done
+}
+
+@test "the text ends in as many newlines as the template, as in Ansible" {
+    while IFS='|' read -r template text; do
+        ctl render --jinja <(printf '%b' "$template") - --once | cmp - <(printf '%b' "$text")
+    done <<'END'
+a{% if true %} b{% endif %}\n|a b\n
+a{% if false %} b{% endif %}\r\n|a\r\n
+a{% if true %} b{% endif %}\n\n|a b\n\n
+a{% if true %} b{% endif %}|a b
+a{# note #}\n|a\n
+{{ 1 -}}\n|1\n
+{% if true %}\na\n{% endif %}\n|a\n
+{{ key("echoed") }}\n|8080\n
+#jinja2: keep_trailing_newline: False\na\n|a
+END
+}

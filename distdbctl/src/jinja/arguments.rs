@@ -4,7 +4,7 @@
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, Value};
 
-use crate::jinja::{TEXT_BYTES_MAX, python};
+use crate::jinja::{TEXT_BYTES_MAX, python, truth};
 
 /// A parameter of a filter or function, with the value that the call gave for it, if any.
 pub(super) struct JinjaCallArgument {
@@ -73,7 +73,8 @@ impl JinjaCallArgument {
     }
 
     pub(super) fn flag_or(&self, default: bool) -> bool {
-        self.given.as_ref().map_or(default, Value::is_true)
+        let flag = |value| truth::as_boolean(value).unwrap_or_else(|| value.is_true());
+        self.given.as_ref().map_or(default, flag)
     }
 
     /// Returns the argument as a width or count. Fails above `TEXT_BYTES_MAX`, because the filter

@@ -4,5 +4,7 @@
 pub(crate) mod header;
 pub(crate) mod literals;
 pub(crate) mod name_check;
+mod original_code;
 pub(crate) mod program;
+mod size_check;
 mod statements;

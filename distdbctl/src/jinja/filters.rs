@@ -6,6 +6,7 @@ pub(crate) mod maps;
 pub(crate) mod markup;
 mod numbers;
 pub(crate) mod regex;
+mod select;
 mod sets;
 mod strings;
 mod wordwrap;
@@ -17,7 +18,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::jinja::arguments::{self, bind, invalid};
 use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
-use crate::jinja::{methods, operators, prefix_map, range, string_format};
+use crate::jinja::{methods, operators, prefix_map, range, string_format, truth};
 
 /// A Jinja filter: its names, separated by spaces, and its implementation. The implementation never
 /// gets an undefined argument, because those cause an error first.
@@ -50,6 +51,7 @@ const SPECIAL: &[StatefulJinjaFilter] = &[
     ("join", join),
     ("mandatory", mandatory),
     ("map", map),
+    ("string", string),
     ("sum", sum),
     ("ternary", ternary),
 ];
@@ -72,7 +74,6 @@ pub(super) fn add(to: &mut Environment<'_>) {
         ("capitalize", Value::from_function(library::capitalize)),
         ("lower", Value::from_function(library::lower)),
         ("safe", Value::from_function(library::safe)),
-        ("string", Value::from_function(library::string)),
         ("title", Value::from_function(library::title)),
         ("upper", Value::from_function(library::upper)),
     ] {
@@ -103,6 +104,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
             filter.call(state, &all.iter().map(range::listed).collect::<Result<Vec<_>, _>>()?)
         });
     }
+    select::add(to);
     to.set_formatter(|output, state, value| {
         let mut text = printable(state, value)?;
         if *state.auto_escape() == AutoEscape::Html {
@@ -119,10 +121,17 @@ fn printable(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     python::text(&defined(state, value)?).map(Value::from)
 }
 
+/// The filter `string`. Its result is a copy, which is not a setting: `key("n") | string` is true
+/// for `0`, as `0 | string` is.
+fn string(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let text = printable(state, arguments::only(arguments)?.value()?)?;
+    markup::like(&text, text.to_string().into())
+}
+
 fn default(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, default, boolean] = bind(arguments, "value default_value boolean")?;
     let value = value.value()?;
-    let is_missing = value.is_undefined() || boolean.flag_or(false) && !value.is_true();
+    let is_missing = value.is_undefined() || boolean.flag_or(false) && !truth::is_true(value)?;
     Ok(if is_missing { default.given.unwrap_or_else(|| "".into()) } else { value.clone() })
 }
 
@@ -140,7 +149,7 @@ fn ternary(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let yes = yes.value()?;
     let no = no.value()?;
     let chosen = none.optional().filter(|_| value.is_none());
-    Ok(chosen.unwrap_or(if value.is_true() { yes } else { no }).clone())
+    Ok(chosen.unwrap_or(if truth::is_true(value)? { yes } else { no }).clone())
 }
 
 fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
@@ -150,8 +159,8 @@ fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
         one => Vec::from_iter(one.cloned()),
     };
     [item.value()?].into_iter().chain(&path).try_fold(container.value()?.clone(), |all, index| {
-        operators::check_index(&all, index)?;
-        all.get_item(index)
+        operators::check_index(state, &all, index)?;
+        operators::chained(all).get_item(index)
     })
 }
 

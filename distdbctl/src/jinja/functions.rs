@@ -14,8 +14,8 @@ use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 
 use crate::jinja::arguments::invalid;
-use crate::jinja::prefix_map;
 use crate::jinja::render_error::RenderError;
+use crate::jinja::{prefix_map, truth};
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
@@ -23,7 +23,8 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
 /// The dummy value of an unread key during a trial evaluation, which only finds out which keys a
-/// template needs. It is valid as a number, a boolean and JSON.
+/// template needs. It is valid as a number, a boolean and JSON. In a condition it is true, so that
+/// the trial also finds the keys in the body of an `if`.
 const GUESSED_VALUE: &str = "0";
 
 /// Adds distdb's template functions and variables, such as `key` and `node`, to a MiniJinja
@@ -164,7 +165,7 @@ impl TemplateKeyReader {
 
 fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let why = match (env::var(name), default_in(&rest)?) {
-        (Ok(value), _) => return Ok(value.into()),
+        (Ok(value), _) => return Ok(truth::setting(&value)),
         (Err(VarError::NotPresent), Some(default)) => return Ok(default),
         (Err(VarError::NotPresent), None) => "is not set; set it, or write env(NAME, DEFAULT)",
         (Err(VarError::NotUnicode(_)), _) => "is not UTF-8",
@@ -177,16 +178,19 @@ fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
 /// MiniJinja's optional arguments can't be used for this, because they treat `none` as a missing
 /// argument.
 fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
-    match rest {
-        [] => Ok(None),
+    let default = match rest {
+        [] => return Ok(None),
         [named] if named.is_kwargs() => {
             let named = Kwargs::try_from(Value::clone(named))?;
             let default = named.get::<Value>("default")?;
-            named.assert_all_used().map(|()| Some(default))
+            named.assert_all_used().map(|()| default)?
         }
-        [default] => Ok(Some(Value::clone(default))),
-        _ => Err(ErrorKind::TooManyArguments.into()),
-    }
+        [default] => Value::clone(default),
+        _ => return Err(ErrorKind::TooManyArguments.into()),
+    };
+    // A string stands in for the setting, so `"false"` has the same truth as the setting would.
+    let text = default.as_str().filter(|_| !default.is_safe());
+    Ok(Some(text.map(truth::setting).unwrap_or(default)))
 }
 
 fn key_selection(name: &str) -> Result<Selection, Error> {
@@ -194,7 +198,7 @@ fn key_selection(name: &str) -> Result<Selection, Error> {
 }
 
 fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
-    let text = str::from_utf8(value).map(Value::from);
+    let text = str::from_utf8(value).map(truth::setting);
     text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
 }
 

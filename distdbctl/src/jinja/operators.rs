@@ -8,7 +8,7 @@ use minijinja::{Environment, Error, State, Value};
 use crate::jinja::arguments::{check_length, invalid};
 use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
-use crate::jinja::{methods, prefix_map, range};
+use crate::jinja::{methods, prefix_map, range, truth};
 
 /// The cache slot to put into an `ApplyFilter` or `PerformTest` instruction so that MiniJinja looks
 /// up the filter or test by name each time.
@@ -17,7 +17,10 @@ pub(super) const UNCACHED: u8 = !0;
 // The names of the internal filters. They are not identifiers, so no template can call them.
 pub(super) const CHAIN: &str = "<<";
 pub(super) const CHAIN_IN: &str = "(in<)";
+pub(super) const CHAIN_EQUAL: &str = "(==<)";
+pub(super) const CHAINED: &str = "(chained)";
 pub(super) const CONCAT: &str = "~";
+pub(super) const EQUAL: &str = "==";
 pub(super) const FIELD: &str = "(field)";
 pub(super) const IN: &str = "(in)";
 pub(super) const INDEX: &str = "[]";
@@ -27,9 +30,12 @@ pub(super) const MAP: &str = "{}";
 pub(super) const POWER: &str = "**";
 pub(super) const PRODUCT: &str = "*";
 pub(super) const REMAINDER: &str = "%";
+pub(super) const SIZE: &str = "(size)";
 pub(super) const SKIPPED: &str = "(skipped)";
 pub(super) const SLICE: &str = "[:]";
 pub(super) const SUM: &str = "+";
+pub(super) const TRUTH: &str = "(truth)";
+pub(super) const UNEQUAL: &str = "!=";
 
 pub(super) fn add(to: &mut Environment<'_>) {
     let relations = [
@@ -64,6 +70,12 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_test("contains", |state: &State<'_, '_>, all: &Value, item: &Value| {
         is_in(state, item, all)
     });
+    add_equality(to);
+    to.add_filter(TRUTH, truth::is_true);
+    to.add_filter(CHAINED, chained);
+    to.add_filter(SIZE, |state: &State<'_, '_>, value: Value| {
+        python::check_size(state, &value).map(|()| value)
+    });
     to.add_filter(CONCAT, concat);
     to.add_filter(FIELD, methods::check_field);
     // This internal filter is applied to the subject of each `for` loop. It turns a string into a
@@ -86,8 +98,49 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(SUM, check_sum);
     to.add_filter(PRODUCT, check_product);
     to.add_filter(POWER, check_power);
-    to.add_filter(MAP, check_map);
+    to.add_filter(MAP, build_map);
     to.add_filter(INDEX, check_item);
+}
+
+/// Adds `==` and `!=`, for which an undefined operand is an error, and the tests such as `equalto`,
+/// for which it matches no value.
+fn add_equality(to: &mut Environment<'_>) {
+    let strict = |state: &State<'_, '_>, left: &Value, right: &Value| {
+        for operand in [left, right].into_iter().filter(|operand| operand.is_undefined()) {
+            defined(state, operand)?;
+        }
+        is_equal(state, left, right)
+    };
+    for (filter, tests, wanted) in [(EQUAL, "== eq equalto", true), (UNEQUAL, "!= ne", false)] {
+        to.add_filter(filter, move |state: &State<'_, '_>, left: &Value, right: &Value| {
+            strict(state, left, right).map(|is_equal| is_equal == wanted)
+        });
+        for name in tests.split(' ') {
+            to.add_test(name, move |state: &State<'_, '_>, left: &Value, right: &Value| {
+                is_equal(state, left, right).map(|is_equal| is_equal == wanted)
+            });
+        }
+    }
+    // This filter evaluates `a == b` in a chain such as `a == b == c`, and also returns `b`.
+    to.add_filter(CHAIN_EQUAL, move |state: &State<'_, '_>, left: &Value, right: &Value| {
+        strict(state, left, right).map(|is_equal| vec![Value::from(is_equal), right.clone()])
+    });
+}
+
+fn is_equal(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<bool, Error> {
+    if left.as_object().is_some() && right.as_object().is_some() {
+        if left.len().zip(right.len()).is_some_and(|(left, right)| left != right) {
+            return Ok(false);
+        }
+        python::check_size(state, left)?;
+    }
+    Ok(left == right || truth::stands_for(left, right) || truth::stands_for(right, left))
+}
+
+/// Replaces an undefined value with an empty map before a lookup. As in Ansible, `a.b.c` is then
+/// undefined if `a` has no `b`, so that `default` and `is defined` can handle it.
+pub(super) fn chained(value: Value) -> Value {
+    if value.is_undefined() { Value::from_pairs(None::<(Value, Value)>) } else { value }
 }
 
 /// Checks an indexing operation `a[b]` at run time; `all` is `a`, and `index` is `b`. Fails where
@@ -100,7 +153,7 @@ fn check_item(
     index: Value,
     purpose: Option<&str>,
 ) -> Result<Vec<Value>, Error> {
-    let all = match (check_index(&all, &index), index.as_str()) {
+    let all = match (check_index(state, &all, &index), index.as_str()) {
         (Ok(()), _) => all,
         (Err(error), Some(name)) => methods::stand_in(state, &all, name, purpose).ok_or(error)?,
         (Err(error), None) => return Err(error),
@@ -152,7 +205,8 @@ fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
     Ok(both)
 }
 
-pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
+pub(super) fn check_index(state: &State<'_, '_>, all: &Value, index: &Value) -> Result<(), Error> {
+    python::check_size(state, index)?;
     if python::as_float(index).is_some()
         && !python::is_map(all)
         && !all.get_item(index)?.is_undefined()
@@ -175,11 +229,16 @@ fn check_power(power: Value) -> Result<Value, Error> {
     Ok(power)
 }
 
-fn check_map(map: Value) -> Result<Value, Error> {
-    if map.try_iter()?.any(|name| name.as_object().is_some() && !name.is_tuple()) {
-        return Err(invalid("a list or a map can't be the name of a field"));
+/// Builds the map `{a: b, c: d}` from the list `[a, b, c, d]`.
+fn build_map(state: &State<'_, '_>, parts: &Value) -> Result<Value, Error> {
+    let parts = python::items(parts)?;
+    for name in parts.iter().step_by(2) {
+        if name.as_object().is_some() && !name.is_tuple() {
+            return Err(invalid("a list or a map can't be the name of a field"));
+        }
+        python::check_size(state, name)?;
     }
-    Ok(map)
+    Ok(Value::from_pairs(parts.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone()))))
 }
 
 fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {
@@ -192,8 +251,21 @@ fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error
     if !(is_text || is_name || python::is_list(all) || all.is_undefined()) {
         return Err(invalid(format!("a {} can't be looked for in a {}", item.kind(), all.kind())));
     }
-    let is_found = range::contains(all, item).or_else(|| prefix_map::contains(all, item));
-    is_found.map_or_else(|| minijinja::tests::is_in(state, item, all), Ok)
+    if let Some(is_found) = range::contains(all, item).or_else(|| prefix_map::contains(all, item)) {
+        return Ok(is_found);
+    }
+    let needs_own_equality = item.as_object().is_some() || truth::as_boolean(item).is_some();
+    if needs_own_equality && python::is_list(all) {
+        for candidate in all.try_iter()? {
+            state.consume_fuel(1)?;
+            if is_equal(state, item, &candidate)? {
+                return Ok(true);
+            }
+        }
+        return Ok(false);
+    }
+    python::check_size(state, item)?;
+    minijinja::tests::is_in(state, item, all)
 }
 
 fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {

@@ -6,18 +6,18 @@ use minijinja::{Environment, Error, State, Value};
 use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::jinja::filters::regex;
 use crate::jinja::operators::modulo;
-use crate::jinja::python;
+use crate::jinja::{python, truth};
 
 /// A Jinja test, such as `odd` in `x is odd`: its name and its implementation. The implementation
 /// never gets an undefined argument, because the wrapper in `add` fails first.
 type NamedJinjaTest = (&'static str, fn(&[Value]) -> Result<bool, Error>);
 
 const TESTS: &[NamedJinjaTest] = &[
-    ("all", |arguments| Ok(only(arguments)?.items()?.iter().all(Value::is_true))),
-    ("any", |arguments| Ok(only(arguments)?.items()?.iter().any(Value::is_true))),
+    ("all", |arguments| Ok(!truths(arguments)?.contains(&false))),
+    ("any", |arguments| Ok(truths(arguments)?.contains(&true))),
     ("divisibleby", is_divisible),
     ("even", |arguments| Ok(!modulo(only(arguments)?.value()?, &2.into())?.is_true())),
-    ("falsy", |arguments| Ok(!only(arguments)?.flag_or(false))),
+    ("falsy", |arguments| Ok(!truth::is_true(only(arguments)?.value()?)?)),
     ("lower", |arguments| Ok(minijinja::tests::is_lower(&only(arguments)?.text()?.into()))),
     ("match", |arguments| Ok(regex::position(arguments)? == Some(0))),
     ("odd", |arguments| Ok(modulo(only(arguments)?.value()?, &2.into())? == Value::from(1))),
@@ -25,7 +25,7 @@ const TESTS: &[NamedJinjaTest] = &[
     ("search", |arguments| Ok(regex::position(arguments)?.is_some())),
     ("subset", |arguments| bind(arguments, "a b").and_then(|[part, all]| is_subset(&part, &all))),
     ("superset", |arguments| bind(arguments, "a b").and_then(|[all, part]| is_subset(&part, &all))),
-    ("truthy", |arguments| Ok(only(arguments)?.flag_or(false))),
+    ("truthy", |arguments| truth::is_true(only(arguments)?.value()?)),
     ("upper", |arguments| Ok(minijinja::tests::is_upper(&only(arguments)?.text()?.into()))),
     ("version", is_version),
     ("version_compare", is_version),
@@ -37,10 +37,22 @@ pub(super) fn add(to: &mut Environment<'_>) {
             test(&python::all_defined(state, &all.into_values())?)
         });
     }
+    for (name, boolean) in [("true", true), ("false", false)] {
+        to.add_test(name, move |value: &Value| is_same(value, &boolean.into()));
+    }
+    to.add_test("sameas", is_same);
     to.add_test("mapping", python::is_dict);
     for name in ["iterable", "sequence"] {
         to.add_test(name, |value: &Value| !value.is_none() && value.try_iter().is_ok());
     }
+}
+
+fn is_same(value: &Value, other: &Value) -> bool {
+    minijinja::tests::is_sameas(value, other) || truth::stands_for(value, other)
+}
+
+fn truths(arguments: &[Value]) -> Result<Vec<bool>, Error> {
+    only(arguments)?.items()?.iter().map(truth::is_true).collect()
 }
 
 fn is_divisible(arguments: &[Value]) -> Result<bool, Error> {
@@ -72,7 +84,7 @@ fn is_version(arguments: &[Value]) -> Result<bool, Error> {
 /// Splits a version into parts as Ansible's loose version does: runs of digits, of lower-case
 /// letters, and of anything else but dots.
 fn version(value: &JinjaCallArgument) -> Result<Value, Error> {
-    if !value.flag_or(false) {
+    if !value.value()?.is_true() {
         return Err(value.expected("a version"));
     }
     let class = |character: &char| {

@@ -20,7 +20,7 @@ pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Err
         return minijinja::filters::string(state, value);
     }
     if value.as_object().is_some() {
-        walk(state, value, 0)?;
+        walk(state, value, 0, true)?;
     }
     Ok(value.clone())
 }
@@ -29,9 +29,21 @@ pub(super) fn all_defined(state: &State<'_, '_>, values: &[Value]) -> Result<Vec
     values.iter().map(|value| defined(state, value)).collect()
 }
 
-fn walk(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
+/// Counts the size of `value` against the template's limit on evaluation steps, and fails if it is
+/// nested too deeply. Call it before comparing or hashing a value: a list can hold another list
+/// many times, and so be far larger than the steps that built it.
+pub(super) fn check_size(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+    if value.as_object().is_some() { walk(state, value, 0, false) } else { Ok(()) }
+}
+
+fn walk(
+    state: &State<'_, '_>,
+    value: &Value,
+    depth: usize,
+    must_be_defined: bool,
+) -> Result<(), Error> {
     state.consume_fuel(1 + value.as_str().map_or(0, |text| text.len() as u64 / 64))?;
-    if value.is_undefined() {
+    if must_be_defined && value.is_undefined() {
         return Err(Error::new(ErrorKind::UndefinedError, "an item or a field is undefined"));
     }
     if depth > DEPTH_MAX {
@@ -40,9 +52,9 @@ fn walk(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error>
     if is_list(value) || is_map(value) {
         for item in value.try_iter()?.checked() {
             let item = item?;
-            walk(state, &item, depth + 1)?;
+            walk(state, &item, depth + 1, must_be_defined)?;
             if is_map(value) {
-                walk(state, &value.get_item(&item)?, depth + 1)?;
+                walk(state, &value.get_item(&item)?, depth + 1, must_be_defined)?;
             }
         }
     }

@@ -49,6 +49,7 @@ pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<
             "d" | "i" if value.is_number() => state.apply_filter("int", &[value])?,
             _ => value,
         };
+        check_sizes(&field[2])?;
         let pattern = Value::from(format!("%{}{}", &field[2], &field[3]));
         let library = Value::from_function(minijinja::filters::format);
         by_characters(&value, |value| library.call(state, &[pattern, value]))
@@ -108,8 +109,25 @@ fn in_format(state: &mut State<'_, '_>, value: &Value, format: &str) -> Result<S
     if !is_supported {
         return Err(invalid(format!("{{:{format}}} is not supported for a {}", value.kind())));
     }
+    check_sizes(sizes)?;
     let pattern = Value::from(format!("{{:{format}}}"));
     by_characters(value, |value| unknown_method_callback(state, &pattern, "format", &[value]))
+}
+
+/// The most digits after a decimal point. Rust's formatting panics above 65,535.
+const PRECISION_MAX: usize = 10_000;
+
+/// Checks the width and the precision of a field, such as `8.2f`, before MiniJinja allocates them.
+fn check_sizes(sizes: &str) -> Result<(), Error> {
+    let number = |text: &str| {
+        let digits = text.chars().filter_map(|digit| digit.to_digit(10));
+        digits.fold(0_usize, |sum, digit| sum.saturating_mul(10).saturating_add(digit as usize))
+    };
+    let (width, precision) = sizes.split_once('.').unwrap_or((sizes, ""));
+    if number(precision) > PRECISION_MAX {
+        return Err(invalid(format!("a format's precision is limited to {PRECISION_MAX}")));
+    }
+    check_length(number(width))
 }
 
 fn fill(

@@ -2,15 +2,23 @@
 
 use minijinja::syntax::SyntaxConfig;
 
-/// Splits off a template's optional first line `#jinja2: ...`. Returns the syntax settings from
-/// that line, and the rest of the template. By default, a line that has only a statement produces
-/// no output line (`trim_blocks` and `lstrip_blocks`).
-pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
+/// A template's source, split into the settings of its optional first line, and the rest.
+pub(crate) struct SplitTemplate<'a> {
+    pub(crate) syntax: SyntaxConfig,
+    pub(crate) body: &'a str,
+    /// The line breaks at the end of `body`; empty with `keep_trailing_newline: False`.
+    pub(crate) ending: &'a str,
+}
+
+/// Splits off a template's optional first line `#jinja2: ...`. By default, a line that has only a
+/// statement produces no output line (`trim_blocks` and `lstrip_blocks`).
+pub(crate) fn split(source: &str) -> Result<SplitTemplate<'_>, String> {
     let header =
         source.strip_prefix("#jinja2:").map(|rest| rest.split_once('\n').unwrap_or((rest, "")));
     let (header, body) = header.unwrap_or(("", source));
     let mut syntax = SyntaxConfig::builder();
-    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true);
+    syntax.trim_blocks(true).lstrip_blocks(true);
+    let mut ending = final_newlines(body);
     let [mut block, mut variable, mut comment] =
         [["{%", "%}"], ["{{", "}}"], ["{#", "#}"]].map(|pair| pair.map(str::to_owned));
     for setting in header.split(',').map(str::trim).filter(|setting| !setting.is_empty()) {
@@ -32,7 +40,8 @@ pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
         match name {
             "trim_blocks" => _ = syntax.trim_blocks(flag?),
             "lstrip_blocks" => _ = syntax.lstrip_blocks(flag?),
-            "keep_trailing_newline" => _ = syntax.keep_trailing_newline(flag?),
+            "keep_trailing_newline" if flag? => _ = syntax.keep_trailing_newline(true),
+            "keep_trailing_newline" => ending = "",
             "block_start_string" => block[0] = text?,
             "block_end_string" => block[1] = text?,
             "variable_start_string" => variable[0] = text?,
@@ -45,5 +54,21 @@ pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
     syntax.block_delimiters(block[0].clone(), block[1].clone());
     syntax.variable_delimiters(variable[0].clone(), variable[1].clone());
     syntax.comment_delimiters(comment[0].clone(), comment[1].clone());
-    Ok((syntax.build().map_err(|error| format!("in the header: {error}"))?, body))
+    let syntax = syntax.build().map_err(|error| format!("in the header: {error}"))?;
+    Ok(SplitTemplate { syntax, body, ending })
+}
+
+/// Appends line breaks to `text` until it ends in as many as `ending`, the template's own, as
+/// Ansible does. Jinja2 drops the last line break of a template, and the one after a statement.
+pub(crate) fn restore_ending(text: &mut String, ending: &str) {
+    let present = final_newlines(text).matches('\n').count();
+    text.extend(ending.split_inclusive('\n').skip(present));
+}
+
+fn final_newlines(text: &str) -> &str {
+    let mut rest = text;
+    while let Some(before) = rest.strip_suffix('\n') {
+        rest = before.strip_suffix('\r').unwrap_or(before);
+    }
+    &text[rest.len()..]
 }

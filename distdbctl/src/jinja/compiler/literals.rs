@@ -11,6 +11,7 @@ use minijinja::machinery::{Span, Token, parse, parse_expr, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
 use crate::jinja::TemplateError;
+use crate::jinja::compiler::size_check;
 
 /// The name prefix of the placeholder variables that hide a template's literals from MiniJinja's
 /// compiler. The literal's index completes the name.
@@ -40,6 +41,7 @@ pub(crate) struct JinjaLiteralArgument {
 
 impl ExtractedJinjaLiterals {
     pub(crate) fn extract(source: &str, syntax: &SyntaxConfig) -> Result<Self, TemplateError> {
+        size_check::check(source, syntax)?;
         parse(source, "", syntax.clone())?;
         let tokens = tokenize(source, false, syntax.clone()).collect::<Result<Vec<_>, _>>()?;
         let (tokens, spans): (Vec<Token<'_>>, Vec<Span>) = tokens.into_iter().unzip();

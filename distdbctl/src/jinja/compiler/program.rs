@@ -8,10 +8,11 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
 
 use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
+use crate::jinja::compiler::original_code::OriginalCode;
 use crate::jinja::compiler::statements::JinjaStatementCompiler;
 use crate::jinja::operators::{
-    CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, LIKE, MAP, POWER, PRODUCT, REMAINDER,
-    SLICE, SUM, UNCACHED,
+    CHAIN, CHAIN_EQUAL, CHAIN_IN, CHAINED, CONCAT, EQUAL, FIELD, IN, INDEX, ITERABLE, LIKE, MAP,
+    POWER, PRODUCT, REMAINDER, SIZE, SLICE, SUM, TRUTH, UNCACHED, UNEQUAL,
 };
 use crate::jinja::{TemplateError, methods};
 
@@ -32,9 +33,17 @@ impl<'a> CompiledTemplate<'a> {
         compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
         let (mut main, mut blocks) = compiler.finish();
         for code in blocks.values_mut().chain([&mut main]) {
-            adapt(code, literals);
+            resolve_names(code, literals);
         }
         Ok(Self { main, blocks })
+    }
+
+    /// Replaces the instructions that MiniJinja would evaluate differently from Jinja2.
+    pub(crate) fn adapted(mut self, literals: &ExtractedJinjaLiterals) -> Self {
+        for code in self.blocks.values_mut().chain([&mut self.main]) {
+            adapt(code, literals);
+        }
+        self
     }
 
     /// Returns all instructions, each with its line in the template.
@@ -53,8 +62,11 @@ impl<'a> CompiledTemplate<'a> {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
             while let Some(instruction) = code.get(at) {
-                let target =
-                    if let Instruction::Jump(to) = instruction { code.get(*to) } else { None };
+                let target = if let Instruction::Jump(to) = instruction {
+                    code.get(to.saturating_add(1))
+                } else {
+                    None
+                };
                 if matches!(target, Some(Instruction::ApplyFilter(INDEX, ..))) {
                     *code.get_mut(at).expect("it was just read") = Instruction::GetItem;
                 }
@@ -75,8 +87,25 @@ impl<'a> CompiledTemplate<'a> {
     }
 }
 
+/// Puts the literals back in place of their variables, and removes [`COLLECTION`] from the names of
+/// filters and tests.
+fn resolve_names(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
+    let mut at = 0;
+    while let Some(instruction) = code.get_mut(at) {
+        if let Instruction::ApplyFilter(name, ..) | Instruction::PerformTest(name, ..) = instruction
+        {
+            *name = name.trim_start_matches(COLLECTION);
+        } else if let Instruction::Lookup(name) = instruction
+            && let Some(value) = literals.value(name)
+        {
+            *instruction = Instruction::LoadConst(value.clone());
+        }
+        at += 1;
+    }
+}
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
+fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
     // End the compiled template with a jump past the end. The loop below appends run-time checks
@@ -93,12 +122,11 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
         || (0..end).any(
             |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
         );
+    let original = OriginalCode::new(code);
     for at in 0..end {
-        let old = code.get(at).expect("it is before the end").clone();
-        let new = match old {
-            Instruction::Lookup(name) => {
-                literals.value(name).cloned().map_or(old, Instruction::LoadConst)
-            }
+        let new = match original.instructions[at as usize] {
+            Instruction::Eq => filter(EQUAL),
+            Instruction::Ne => filter(UNEQUAL),
             Instruction::Lt => test("<"),
             Instruction::Lte => test("<="),
             Instruction::Gt => test(">"),
@@ -106,82 +134,81 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
             Instruction::In => filter(IN),
             Instruction::StringConcat => filter(CONCAT),
             Instruction::Rem => filter(REMAINDER),
-            Instruction::ApplyFilter(name, count, slot) => {
-                Instruction::ApplyFilter(name.trim_start_matches(COLLECTION), count, slot)
-            }
-            Instruction::PerformTest(name, count, slot) => {
-                Instruction::PerformTest(name.trim_start_matches(COLLECTION), count, slot)
-            }
             Instruction::Add if !has_markup => continue,
-            Instruction::GetItem if has_plain_index(code, at) => continue,
-            _ => match with_checks(old, purpose(code, at)) {
-                Some(steps) => detour(code, at, steps),
-                None => continue,
+            _ => match with_checks(&original, at) {
+                steps if steps.len() > 1 => detour(code, at, steps),
+                _ => continue,
             },
         };
         *code.get_mut(at).expect("it is before the end") = new;
     }
 }
 
-/// Whether the `a[b]` at instruction `at` surely means the same in MiniJinja as in Jinja2, and so
-/// needs no run-time check.
-///
-/// That holds if `b` is an integer or string literal, except for the name of a dict method. In
-/// Jinja2, `a["items"]` returns the method `items` if `a` has no such field.
-fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
-    use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
-    let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
-    let Some(LoadConst(index)) = code.get(at - 1).filter(|_| !is_one_branch) else { return false };
-    index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
-}
-
-/// Returns how the template uses the result of the instruction `at`:
-/// - the name of a Jinja test, such as `defined` for `x is defined`, or `truthy` for `if x`;
-/// - [`methods::STORED`] if it is assigned to a variable;
-/// - `None` for any other use.
-fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
-    use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
-    match code.get(at + 1) {
-        Some(Instruction::PerformTest(name, Some(1), _)) => Some(name),
-        Some(JumpIfFalse(_) | JumpIfFalseOrPop(_) | JumpIfTrueOrPop(_) | Not) => Some("truthy"),
-        Some(Instruction::StoreLocal(_)) => Some(methods::STORED),
-        _ => None,
-    }
-}
-
-/// Returns the instruction `old` together with checks that refuse the operands or results that
-/// MiniJinja accepts but Python does not. Returns `None` if `old` needs no checks.
+/// Returns the instructions to run instead of the one at `at`, which check the operands or results
+/// that MiniJinja would treat differently from Jinja2. If no check is needed, that is only the
+/// instruction itself.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<Instruction<'a>>> {
-    let load_purpose = || Instruction::LoadConst(purpose.into());
+fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
+    use Instruction::{DiscardTop, DupTop, JumpIfFalse, LoadConst, Not, Swap, UnpackList};
+    let old = code.instructions[at as usize].clone();
     let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
-    let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
-    Some(match old {
+    let after = |check| vec![filter(check, 2), UnpackList(2), old.clone()];
+    match old {
         // This instruction is the first comparison in a chain such as `a < b < c`. MiniJinja does
         // not export the type of `operator`, so match on its `Debug` output.
         Instruction::CompareAndPreserve(operator) => match &*format!("{operator:?}") {
-            "Eq" | "Ne" => return None,
-            "In" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2)],
-            "NotIn" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2), Instruction::Not],
+            "Eq" => vec![filter(CHAIN_EQUAL, 2), UnpackList(2)],
+            "Ne" => vec![filter(CHAIN_EQUAL, 2), UnpackList(2), Not],
+            "In" => vec![filter(CHAIN_IN, 2), UnpackList(2)],
+            "NotIn" => vec![filter(CHAIN_IN, 2), UnpackList(2), Not],
             _ => after(CHAIN),
         },
-        Instruction::Add => vec![filter(SUM, 2), Instruction::UnpackList(3), old, filter(LIKE, 2)],
+        JumpIfFalse(_) | Not if !code.has_boolean_operand(at) => vec![filter(TRUTH, 1), old],
+        Instruction::JumpIfFalseOrPop(to) if !code.has_boolean_operand(at) => {
+            vec![DupTop, filter(TRUTH, 1), JumpIfFalse(to), DiscardTop]
+        }
+        Instruction::JumpIfTrueOrPop(to) if !code.has_boolean_operand(at) => {
+            vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to), DiscardTop]
+        }
+        Instruction::Add => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
         Instruction::Mul => after(PRODUCT),
-        Instruction::GetItem if purpose.is_some() => {
-            vec![load_purpose(), filter(INDEX, 3), Instruction::UnpackList(2), old]
-        }
-        Instruction::GetItem => after(INDEX),
         Instruction::Pow => vec![old, filter(POWER, 1)],
-        Instruction::BuildMap(_) => vec![old, filter(MAP, 1)],
-        Instruction::GetAttr(name) if methods::may_hide_field(name) => {
-            vec![Instruction::LoadConst(name.into()), load_purpose(), filter(FIELD, 3), old]
+        Instruction::BuildMap(pairs) => {
+            vec![Instruction::BuildList(Some(2 * pairs)), filter(MAP, 1)]
         }
-        Instruction::Slice => {
-            vec![filter(SLICE, 4), Instruction::UnpackList(5), old, filter(LIKE, 2)]
+        Instruction::GetItem => {
+            let mut steps = Vec::new();
+            if !code.has_plain_index(at) {
+                steps.extend([LoadConst(code.purpose(at).into()), filter(INDEX, 3), UnpackList(2)]);
+            }
+            if code.may_chain(at) {
+                steps.extend([Swap, filter(CHAINED, 1), Swap]);
+            }
+            [steps, vec![old]].concat()
         }
+        Instruction::GetAttr(name) => {
+            let mut steps = Vec::new();
+            if methods::may_hide_field(name) {
+                let purpose = LoadConst(code.purpose(at).into());
+                steps.extend([LoadConst(name.into()), purpose, filter(FIELD, 3)]);
+            }
+            if code.may_chain(at) {
+                steps.push(filter(CHAINED, 1));
+            }
+            [steps, vec![old]].concat()
+        }
+        // Through a namespace, a loop could nest a value so deeply that freeing it overflows the
+        // stack. Sums are exempt, so that collecting items in a list stays cheap.
+        Instruction::SetAttr(_)
+            if !matches!(code.instructions[at as usize - 2], Instruction::Add) =>
+        {
+            vec![Swap, filter(SIZE, 1), Swap, old]
+        }
+        Instruction::CallMethod("changed", Some(2..)) => vec![filter(SIZE, 1), old],
+        Instruction::Slice => vec![filter(SLICE, 4), UnpackList(5), old, filter(LIKE, 2)],
         Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
-        _ => return None,
-    })
+        _ => vec![old],
+    }
 }
 
 /// Replaces the one instruction at `at` by several `steps`, without shifting other instructions. It

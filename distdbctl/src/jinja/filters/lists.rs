@@ -31,10 +31,15 @@ pub(crate) fn attributes(
 
 /// Looks up a dotted `path`, such as `ports.0.name`, in `item`.
 fn look_up_path(item: &Value, path: &str) -> Result<Value, Error> {
+    let missing = || Error::new(ErrorKind::UndefinedError, format!("an item has no {path}"));
+    Some(at_path(item, path)).filter(|value| !value.is_undefined()).ok_or_else(missing)
+}
+
+/// Returns the value at a dotted `path` in `item`, which is undefined if any step is missing.
+pub(super) fn at_path(item: &Value, path: &str) -> Value {
     let step = |name: &str| name.parse::<usize>().map_or_else(|_| name.into(), Value::from);
     let found = path.split('.').try_fold(item.clone(), |parent, name| parent.get_item(&step(name)));
-    let missing = || Error::new(ErrorKind::UndefinedError, format!("an item has no {path}"));
-    found.ok().filter(|value| !value.is_undefined()).ok_or_else(missing)
+    found.unwrap_or_default()
 }
 
 /// Returns the key by which `value` is compared: text in lower case unless `case_sensitive`, and a

@@ -50,6 +50,10 @@ fn int(arguments: &[Value]) -> Result<Value, Error> {
     if let Ok(number) = i128::from_str_radix(&plain, radix) {
         return Ok(number.into());
     }
+    let unsigned = plain.strip_prefix(['+', '-']).unwrap_or(&plain);
+    if !unsigned.is_empty() && unsigned.chars().all(|digit| digit.is_digit(radix)) {
+        return Err(invalid("the number is out of range; use fewer digits, as in VALUE[:8]"));
+    }
     match digits.parse::<f64>() {
         Ok(number) => {
             let whole = format!("{:.0}", number.trunc()).parse::<i128>();

@@ -1,0 +1,58 @@
+#!/usr/bin/env bats
+# Templates and files of settings that would exhaust the memory, the stack or the user's patience.
+
+load common
+
+mode=raft
+
+prepare() {
+    start_single
+    export DISTDB_NODE=node1
+}
+
+# With 1 GB of address space, the command is refused with these words.
+is_refused() {
+    expect 65 prlimit --as=1000000000 "$bin/distdbctl" "${@:2}"
+    [[ $stderr == *"$1"* ]] || { echo "$stderr" && false; }
+}
+
+# Prints the text this many times.
+repeated() {
+    yes -- "$2" | head -n "$1" | tr -d '\n'
+}
+
+@test "a format can't ask for any width or precision" {
+    for use in '"{:>9000000000}".format(1)' '"%9000000000d" % 1' '"%-9000000000s" | format("a")' \
+        '"{:.9000000000f}".format(1.0)' '"%.70000f" % 1.0'; do
+        is_refused 'line 1: ' render --jinja <(echo "{{ $use }}") - --once
+    done
+}
+
+@test "a value that holds itself many times is not compared to the end" {
+    doubled='{% set a = (1,) %}{% set b = (1,) %}'
+    doubled+=$(repeated 60 '{% set a = (a, a) %}{% set b = (b, b) %}')
+    for use in 'a == b' 'a != b != 1' 'a in [b]' '[a] | select("eq", b)' '{a: 1}' '{1: 1, 2: 2}[a]'; do
+        is_refused steps render --jinja <(echo "$doubled{{ $use }}") - --once
+    done
+    nested='{% set ns = namespace(a=1) %}{% for i in range(99999) %}{% set ns.a = [ns.a] %}{% endfor %}'
+    is_refused 'nested too deeply' render --jinja <(echo "$nested") - --once
+}
+
+@test "a chain of elif or of operators is limited" {
+    for count in 990 20000; do
+        echo "{% if 0 %}$(repeated $count '{% elif 0 %}'){% endif %}" >$count.elif
+        echo "{{ 1$(repeated $count ' + 1') }}" >$count.sum
+        echo "{{ 1$(repeated $count ' | abs') }}" >$count.filter
+        echo "{{ a$(repeated $count .a) is defined }}" >$count.attribute
+        echo "{{ a$(repeated $count '[0]') is defined }}" >$count.index
+        echo "{{ $(repeated $count 'not ') 1 }}" >$count.not
+        echo "{{ $(repeated $count '1 if 0 else ') 1 }}" >$count.condition
+    done
+    for template in 990.*; do
+        cat "$template" "$template" | ctl render --jinja /dev/stdin - --once
+    done
+    for template in 20000.*; do
+        is_refused 'more than 1000 operators' render --jinja "$template" - --once
+    done
+    is_refused tokens render --jinja <(repeated 200000 '{{ 1 }}') - --once
+}
