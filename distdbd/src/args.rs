@@ -107,7 +107,7 @@ pub(crate) struct DaemonArgs {
     pub(crate) restore: Option<PathBuf>,
 
     /// The point in time to restore: a revision, '10 min ago', '2026-01-31 12:00 local',
-    /// 2026-01-31T12:00:00Z or @SECONDS; without a zone, UTC [default: the newest]
+    /// 2026-01-31T12:00:00Z or @SECONDS [default: the newest]
     #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true, value_parser = moment)]
     pub(crate) at: Option<Moment>,
 
@@ -168,12 +168,12 @@ pub(crate) struct DaemonArgs {
     pub(crate) zone: Option<String>,
 
     /// The interval between heartbeats
-    #[arg(long, env = "DISTDB_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms", value_parser = duration)]
+    #[arg(long, env = "DISTDB_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms", value_parser = short_duration::<10>)]
     pub(crate) heartbeat_interval: Duration,
 
     /// How long a peer may be silent before it counts as dead; at least three times the heartbeat
     /// interval of this node and of its peers
-    #[arg(long, env = "DISTDB_ELECTION_TIMEOUT", value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    #[arg(long, env = "DISTDB_ELECTION_TIMEOUT", value_name = "DURATION", default_value = "1s", value_parser = short_duration::<50>)]
     pub(crate) election_timeout: Duration,
 
     /// Write a snapshot after this many log entries, or after 32 MiB of log. With more than 16 MiB
@@ -187,7 +187,7 @@ pub(crate) struct DaemonArgs {
     pub(crate) segment_size: u64,
 
     /// How long the history of keys in raft mode is kept [default: 30d; 1h before cluster version 3]
-    #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = age)]
+    #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = history_age)]
     pub(crate) history_age: Option<Duration>,
 
     /// The approximate maximum number of changes in the history. The leader's value applies to all
@@ -233,7 +233,7 @@ pub(crate) struct DaemonArgs {
 
     /// Log reads and writes that take longer than this, with the time of each stage; at most one
     /// line per second
-    #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = duration)]
+    #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = short_duration::<10>)]
     pub(crate) slow_request: Duration,
 
     /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is given
@@ -314,27 +314,35 @@ fn level(text: &str) -> Result<tracing::Level, String> {
     }
 }
 
+/// Parses a revision or a time.
 fn moment(text: &str) -> Result<Moment, String> {
-    read_moment(text).map(|(moment, _)| moment)
-}
-
-/// Parses a revision or a time. Also returns warnings if the text may have been meant differently.
-fn read_moment(text: &str) -> Result<(Moment, Vec<String>), String> {
     let clock = Clock::system();
     match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
-        Some(revision) => {
-            Ok((Moment::Revision(revision), Vec::from_iter(clock.revision_doubt(revision))))
-        }
-        None => clock.read(text).map(|time| (Moment::UnixMs(time.unix_ms), time.doubts)),
+        Some(revision) => Ok(Moment::Revision(revision)),
+        None => clock.read(text).map(Moment::UnixMs),
     }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+/// Parses a duration that is usually short. A bare number from `SECONDS_MIN` on is refused, because
+/// etcd counts such settings in milliseconds.
+fn short_duration<const SECONDS_MIN: u64>(text: &str) -> Result<Duration, String> {
+    duration::check_unit(text, SECONDS_MIN)?;
     let duration = duration::read(text)?;
     if (Duration::from_millis(1)..=Duration::from_secs(3_600)).contains(&duration) {
         Ok(duration)
     } else {
         Err(duration::refusal(text, "expected a duration from 1ms to 1h"))
+    }
+}
+
+/// Parses `--history-age`. A bare number that is a plausible count of hours is refused, because
+/// etcd counts its retention in hours.
+fn history_age(text: &str) -> Result<Duration, String> {
+    match duration::bare_seconds(text) {
+        Some(hours @ (1..60 | 72 | 96 | 168 | 336 | 720)) => {
+            Err(duration::missing_unit(hours, "h"))
+        }
+        Some(_) | None => age(text),
     }
 }
 
@@ -363,6 +371,7 @@ fn segment_size(text: &str) -> Result<u64, String> {
 }
 
 fn size(text: &str) -> Result<u64, String> {
+    size::check_unit(text)?;
     let bytes = size::read(text)?;
     if bytes > 0 { Ok(bytes) } else { Err("expected a size above 0, such as 256M".to_owned()) }
 }
@@ -473,8 +482,7 @@ impl DaemonArgs {
 /// The result of parsing the command line and the environment variables.
 pub(crate) struct ParsedCommandLine<A> {
     pub(crate) read: Result<A, clap::Error>,
-    /// Warnings about settings that may have been meant differently, such as a number without a
-    /// unit.
+    /// Warnings about environment variables, such as a misspelled name.
     pub(crate) warnings: Vec<String>,
     pub(crate) variables: Variables,
 }
@@ -498,30 +506,9 @@ pub(crate) fn read<A: FromArgMatches>(
     if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
         command = command.term_width(80);
     }
-    let mut warnings = variables.doubts();
     let matches = command.try_get_matches_from_mut(words).map_err(|error| variables.blame(error));
-    let read = matches.and_then(|matches| {
-        warnings.extend(flags::doubts(&command, &matches, &variables, &warnings_about));
-        A::from_arg_matches(&matches)
-    });
-    ParsedCommandLine { read, warnings, variables }
-}
-
-/// Returns warnings about a flag's value that may have been meant in another unit. For example, a
-/// bare number means seconds here, but etcd counts timeouts in milliseconds and history in hours.
-fn warnings_about(arg: &clap::Arg, text: &str) -> Vec<String> {
-    Vec::from_iter(match arg.get_id().as_str() {
-        "at" => return read_moment(text).map(|(_, warnings)| warnings).unwrap_or_default(),
-        "heartbeat_interval" | "slow_request" => duration::milliseconds_doubt(text, 10),
-        "election_timeout" => duration::milliseconds_doubt(text, 50),
-        "history_age" => {
-            let is_hours = |number: &u64| *number < 60 || [72, 96, 168, 336, 720].contains(number);
-            let few = duration::bare_seconds(text).filter(is_hours);
-            few.map(|seconds| duration::unit_doubt(seconds, "h"))
-        }
-        "quota" | "history_size" => size::unit_doubt(text),
-        _ => None,
-    })
+    let read = matches.and_then(|matches| A::from_arg_matches(&matches));
+    ParsedCommandLine { read, warnings: variables.doubts(), variables }
 }
 
 #[cfg(test)]

@@ -147,14 +147,14 @@ probes() {
     done
 }
 
-@test "a backup to a remote of rclone or scp warns that it stays on this machine" {
+@test "a backup to a remote of rclone or scp is refused, because it would stay on this machine" {
     start_single
     for path in offsite:bucket me@db1:file :s3:bucket 192.0.2.1:; do
-        expect 0 ctl backup $path
-        [[ -s $path && $stderr == *'nothing is uploaded'* ]]
+        expect 2 ctl backup $path
+        [[ ! -e $path && $stderr == *'put ./ before it'* ]]
+        ctl backup ./$path
     done
-    background ctl backup --follow offsite:all 2>follow.log
-    eventually grep -q 'nothing is uploaded' follow.log
-    expect 73 "$bin/distdb-etcd" migrate --from http://127.0.0.1:1 offsite:bucket/etcd
-    [[ $stderr == *'nothing is uploaded'* ]]
+    ctl backup at-12:30
+    expect 2 ctl backup --follow offsite:all
+    expect 2 "$bin/distdb-etcd" migrate --from http://127.0.0.1:1 offsite:bucket/etcd
 }

@@ -184,7 +184,8 @@ warns() {
     stderr=${stderr_lines[0]}
     paste_it
     holds node1 t 1
-    warns 0 backup list
+    expect 2 ctl backup restore
+    [[ ! -e restore && $stderr == *./restore ]]
     warns 0 mode set 'seen/*' causal --dry-run
 }
 

@@ -182,10 +182,13 @@ start_system_daemon() {
 
 @test "a user whose own daemon is down does not reach the system's" {
     start_system_daemon
+    cp "$bin/examples/counter" .
+    as_user ./counter
     expect 68 as_user distdbctl --timeout 100ms --runtime-dir "$dir/none" get k
     while read -r own variable; do
         mkdir -p "$own"
         expect 68 as_user "$variable" distdbctl --timeout 100ms get k
+        refute as_user "$variable" ./counter
         rmdir "$own"
     done <<EOF
 session/distdb XDG_RUNTIME_DIR=$dir/session
@@ -196,13 +199,13 @@ data DISTDB_DATA_DIR=$dir/data
 EOF
 }
 
-@test "--host still reaches the system's daemon if the user's own is down, with a warning" {
+@test "--host does not reach the system's daemon if the user's own is down" {
     start_system_daemon
     expect 0 as_user HOME="$dir/home" distdbctl bridge </dev/null
     [[ $output == '"Connected"' && -z $stderr ]]
     mkdir -p home/.local/state/distdb
-    expect 0 as_user HOME="$dir/home" distdbctl bridge </dev/null
-    [[ $output == '"Connected"' && $stderr == *'own daemon is down'* ]]
+    expect 68 as_user HOME="$dir/home" distdbctl bridge </dev/null
+    [[ $output == *'--runtime-dir /run/distdb'* ]]
     expect 0 as_user HOME="$dir/home" distdbctl --runtime-dir /run/distdb bridge </dev/null
     [[ $output == '"Connected"' && -z $stderr ]]
 }

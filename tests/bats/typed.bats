@@ -32,11 +32,14 @@ check_new() {
     done
     [ "$(ctl get k --at "$(ctl history k | head -n 1 | cut -f 3)")" = good ]
     typed=$(date -d @$((good + 1)) '+%F %T')
-    expect 0 ctl get k --at "$typed"
-    [[ $output == mistake && $stderr == *"${typed/ /T}Z"*"${typed/ /T}+01:00"*future* ]]
+    expect 2 ctl revert k "$typed"
+    [[ $stderr == *"${typed/ /T}Z"*"${typed/ /T}+01:00"* ]]
+    expect 2 ctl revert k "${typed}Z"
+    [[ $stderr == *future* ]]
+    [ "$(TZ=UTC ctl get k --at "$(date -u -d @$((good + 1)) '+%F %T')")" = good ]
     is_followed() { [ "$(ctl backup verify follow | grep ^revision)" = $'revision\t3' ]; }
     eventually is_followed
-    expect 0 check --listen 127.0.0.1:0 --restore follow --at "$typed"
+    expect 78 check --listen 127.0.0.1:0 --restore follow --at "$typed"
     [[ $stderr == *"${typed/ /T}Z"*"${typed/ /T}+01:00"* ]]
     start_node old --restore follow --at "$typed local"
     [ "$(ctl --node old get k)" = good ]
@@ -47,14 +50,26 @@ check_new() {
     [[ $stderr == *Mars/Olympus*tzdata* ]]
 }
 
-@test "five months are named, also in a batch" {
+@test "a capital M is refused, also in a batch" {
     start_single
-    expect 0 ctl put k v --ttl 5M
+    expect 2 ctl put k v --ttl 5M
     [[ $stderr == *'5m for minutes'*5months* ]]
-    expect 0 ctl batch <<<$'put a 1 --ttl 5m\nput b 2 --ttl 5M\nput c 3 --ttl 5M'
-    [[ $stderr == *'line 2'*5months* && $stderr != *$'\n'* ]]
-    expect 0 ctl -q put k v --ttl 5M
-    [ -z "$stderr" ]
+    expect 2 ctl batch <<<$'put a 1 --ttl 5m\nput b 2 --ttl 5M'
+    [[ ${lines[1]} == error*5months* && $(ctl list --keys) == a ]]
+}
+
+@test "a typed node or socket beats both variables, and the library refuses DISTDB_HOST" {
+    start_single
+    start_node staging --bootstrap
+    ctl --node node1 put k test
+    ctl --node staging put k staging
+    DISTDB_SOCKET=$(socket staging)
+    export DISTDB_SOCKET DISTDB_NODE=staging
+    [ "$(ctl --node node1 get k) $(ctl get k --socket "$(socket node1)")" = 'test test' ]
+    [ "$(DISTDB_NODE=node1 ctl get k) $(ctl --node '' get k)" = 'staging staging' ]
+    ctl delete --all --node node1
+    DISTDB_HOST=db1 expect 1 "$bin/examples/counter"
+    [[ $stderr == *DISTDB_HOST* && $(ctl list) == $'k\tstaging' ]]
 }
 
 @test "a settings file may have other cases, quotes, comments and CRLF" {
@@ -68,12 +83,12 @@ check_new() {
 }
 
 @test "warnings and errors name the variable" {
-    DISTDB_ELECTION_TIMEOUT=1000 DISTDB_QUOTA=2048 DISTDB_HISTORY_AEG=1h expect 0 check_new
-    [[ $stderr == *HISTORY_AEG*DISTDB_HISTORY_AGE*DISTDB_ELECTION_TIMEOUT*1000ms*DISTDB_QUOTA*2048M* ]]
+    DISTDB_HISTORY_AEG=1h expect 0 check_new
+    [[ $stderr == *HISTORY_AEG*DISTDB_HISTORY_AGE* ]]
     DISTDB_LISTN=127.0.0.1:0 expect 78 check --bootstrap
     [[ $stderr == *DISTDB_LISTN*DISTDB_LISTEN* ]]
     for setting in QUOTA=lots MODE=paxos HEARTBEAT_INTERVAL=100 SOCKET_GROUP=nosuchgroup MOVED=maybe \
-        RESTORE=missing TRACE=missing/trace; do
+        ELECTION_TIMEOUT=1000 QUOTA=2048 RESTORE=missing TRACE=missing/trace; do
         expect 78 env "DISTDB_$setting" "$bin/distdbd" --node n --data-dir data --check-config \
             --listen 127.0.0.1:0 --bootstrap
         [[ ${stderr##*$'\n'distdbd:} == *"DISTDB_${setting%=*}"* ]]
@@ -143,6 +158,6 @@ END
 }
 
 @test "no log level hides a warning about a setting" {
-    DISTDB_ELECTION_TIMEOUT=1000 expect 0 check --listen 127.0.0.1:0 --bootstrap --log-level error
-    [[ $stderr == *1000ms* ]]
+    DISTDB_HISTORY_AEG=1h expect 0 check --listen 127.0.0.1:0 --bootstrap --log-level error
+    [[ $stderr == *DISTDB_HISTORY_AGE* ]]
 }

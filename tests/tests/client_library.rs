@@ -67,6 +67,22 @@ fn ranges_work_in_nested_transactions_deletions_and_watches() -> Result<(), Erro
 }
 
 #[test]
+fn only_delete_all_removes_every_key() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    client.put("/a", "1")?;
+    client.put("b", "2")?;
+    for prefix in ["", "/"] {
+        assert!(client.delete_prefix(prefix).is_err(), "{prefix:?}");
+        assert!(client.txn(Txn::new().then(Op::delete_prefix(prefix))).is_err(), "{prefix:?}");
+    }
+    assert_eq!(client.delete_all()?, 2);
+    client.put("c", "3")?;
+    assert_eq!(client.txn(Txn::new().then(Op::delete_all()))?.results, [OpResult::Delete(1)]);
+    Ok(())
+}
+
+#[test]
 fn all_pages_of_a_list_are_of_one_revision() -> Result<(), Error> {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = Client::connect(config(&cluster, 0).session())?;

@@ -7,8 +7,8 @@ const EXPECTED: &str = "expected a duration such as 5, 5s, 250ms, 2m or 1h";
 /// Parses a duration such as `250ms` or `1m30s`. A bare number means seconds, as it does for
 /// timeout(1) and flock(1).
 ///
-/// Units ignore case, except for `M`. `1M` is one month, and [`months_doubt`] returns a warning for
-/// it. Next to a capital `H` or `S`, as in `1H30M`, it means minutes.
+/// Units ignore case, except for `M`, which other programs read as minutes or as months. It is
+/// accepted only next to a capital `H` or `S`, as in `1H30M`, where it means minutes.
 ///
 /// # Errors
 ///
@@ -25,29 +25,16 @@ pub fn read(text: &str) -> Result<Duration, String> {
         return Err(format!("{EXPECTED}, without a comma; a fraction is written 1.5s"));
     }
     let terms = terms(text).ok_or(EXPECTED)?;
-    let capital_m = capital_m(&terms);
+    let is_clock_style = terms.iter().any(|term| term.unit.starts_with(['H', 'S']));
     let mut plain = String::new();
     for DurationPart { number, unit } in &terms {
-        let unit = match *unit {
-            "M" => capital_m.ok_or("M is ambiguous here; write m for minutes, or months")?.into(),
-            other => other.to_lowercase(),
-        };
+        if *unit == "M" && !is_clock_style {
+            return Err(format!("M is ambiguous; write {number}m for minutes, or {number}months"));
+        }
+        let unit = unit.to_lowercase();
         plain += &format!("0{number}{} ", humantime_unit(&unit));
     }
     humantime::parse_duration(&plain).map_err(|_| EXPECTED.to_owned())
-}
-
-/// Returns a warning if `text` has a capital `M` that [`read`] interprets as months, since the user
-/// may have meant minutes.
-pub fn months_doubt(text: &str) -> Option<String> {
-    let terms = terms(text.trim().trim_start_matches(['+', '-']))?;
-    let number = &terms.iter().find(|term| term.unit == "M")?.number;
-    (capital_m(&terms) == Some("months")).then(|| {
-        format!(
-            "{number}M means {number} months; write {number}m for minutes, or {number}months if \
-             that is intended"
-        )
-    })
 }
 
 /// Returns the number of seconds if `text` is a whole number without a unit.
@@ -55,31 +42,33 @@ pub fn bare_seconds(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// Builds the warning for a bare number that was read as seconds, but was probably meant in `unit`,
+/// Builds the error message for a bare number that would mean seconds, but may be meant in `unit`,
 /// such as `ms`.
-pub fn unit_doubt(seconds: u64, unit: &str) -> String {
-    format!(
-        "a number alone means seconds, so this is {}; write {seconds}{unit}, or {seconds}s if \
-         that is intended",
-        humantime::format_duration(Duration::from_secs(seconds)),
-    )
+pub fn missing_unit(number: u64, unit: &str) -> String {
+    format!("the number needs a unit; write {number}{unit}, or {number}s for seconds")
 }
 
-/// Returns a warning if `text` is a bare number of at least `seconds_min`. Use it for settings that
-/// are usually below a second, where the user probably meant milliseconds.
-pub fn milliseconds_doubt(text: &str, seconds_min: u64) -> Option<String> {
-    bare_seconds(text)
-        .filter(|seconds| *seconds >= seconds_min)
-        .map(|seconds| unit_doubt(seconds, "ms"))
+/// Checks the value of a setting that is usually below a second.
+///
+/// # Errors
+///
+/// Fails if `text` is a bare number of at least `seconds_min`, which probably means milliseconds.
+pub fn check_unit(text: &str, seconds_min: u64) -> Result<(), String> {
+    match bare_seconds(text) {
+        Some(number) if number >= seconds_min => Err(missing_unit(number, "ms")),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Builds the error message for a duration that is out of range. The message is `rule`, plus a hint
-/// if `text` has a bare number or an `M` that may have been misread.
+/// if `text` is a bare number.
 pub fn refusal(text: &str, rule: &str) -> String {
-    let bare = bare_seconds(text).filter(|seconds| *seconds > 0).map(|number| {
-        format!("a number alone means seconds, so write {number}ms for milliseconds")
-    });
-    months_doubt(text).or(bare).map_or_else(|| rule.to_owned(), |why| format!("{rule}; {why}"))
+    match bare_seconds(text) {
+        Some(number @ 1..) => {
+            format!("{rule}; a number alone means seconds, so write {number}ms for milliseconds")
+        }
+        Some(0) | None => rule.to_owned(),
+    }
 }
 
 /// One term of a duration, such as `30s` in `1m30s`.
@@ -112,18 +101,6 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Returns the unit that a capital `M` in a duration stands for:
-/// - `"months"` if no other unit has a capital, as in `1M2d`.
-/// - `"m"` (minutes) next to a capital `H` or `S`, as in `1H30M`.
-/// - `None` otherwise, because the `M` is ambiguous.
-fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
-    let mut others = terms.iter().map(|term| term.unit).filter(|unit| *unit != "M");
-    if !others.clone().any(|unit| unit.contains(char::is_uppercase)) {
-        return Some("months");
-    }
-    others.any(|unit| unit.starts_with(['H', 'S'])).then_some("m")
-}
-
 /// Translates the spellings of a unit that `humantime` does not know to one that it does.
 fn humantime_unit(unit: &str) -> &str {
     match unit {
@@ -150,7 +127,6 @@ mod tests {
         ] {
             for text in texts {
                 assert_eq!(read(text), Ok(Duration::from_millis(ms)), "{text:?}");
-                assert_eq!(months_doubt(text), None, "{text:?}");
             }
         }
     }
@@ -164,15 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn a_capital_m_stays_months_and_is_doubted() {
-        assert_eq!(read("5M"), Ok(Duration::from_secs(5 * 2_630_016)));
-        assert_eq!(read("5months"), read("5M"));
-        assert_eq!(months_doubt("5months"), None);
-        for text in ["5M", "5 M", "1h5M", "-5M"] {
-            let warning = months_doubt(text).unwrap();
-            assert!(warning.contains("5m for minutes") && warning.contains("5months"), "{warning}");
+    fn a_capital_m_is_refused_with_both_spellings() {
+        assert_eq!(read("5months"), Ok(Duration::from_secs(5 * 2_630_016)));
+        for text in ["5M", "5 M", "1h5M"] {
+            let why = read(text).unwrap_err();
+            assert!(why.contains("5m for minutes") && why.contains("5months"), "{why}");
         }
-        assert!(refusal("30M", "too long").contains("30m for minutes"));
     }
 
     #[test]
@@ -185,15 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn a_large_number_alone_may_be_of_milliseconds() {
-        let warning = milliseconds_doubt("1000", 50).unwrap();
-        assert!(
-            ["16m 40s", "1000ms", "1000s"].iter().all(|part| warning.contains(part)),
-            "{warning}"
-        );
-        assert_eq!(
-            ["5", "1000s", "1000ms"].map(|text| milliseconds_doubt(text, 50)),
-            [None, None, None]
-        );
+    fn a_large_number_needs_a_unit_where_milliseconds_are_usual() {
+        let why = check_unit("1000", 50).unwrap_err();
+        assert!(why.contains("1000ms") && why.contains("1000s"), "{why}");
+        for text in ["5", "1000s", "1000ms"] {
+            assert_eq!(check_unit(text, 50), Ok(()));
+        }
     }
 }

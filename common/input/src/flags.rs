@@ -1,20 +1,17 @@
-//! Behaviour that all command-line flags share: case-insensitive values, and warnings.
+//! Behaviour that all command-line flags share: variables, and case-insensitive values.
 
-use std::any::TypeId;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
-use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
-use crate::duration;
 use crate::variables::Variables;
 
 /// Parses the command line `words` of a server that connects to a node's socket, such as the etcd
 /// gateway. Missing flags are taken from environment variables.
 ///
-/// Returns the parsed arguments, warnings about their values, and the environment variables that
+/// Returns the parsed arguments, warnings about the environment, and the variables that
 /// were used. The callback `finish` can adjust the parsed arguments, for example according to
 /// whether a value came from a flag or from a variable.
 #[doc(hidden)]
@@ -33,15 +30,13 @@ pub fn read<A: Parser>(
     if !io::stdout().is_terminal() && std::env::var_os("COLUMNS").is_none() {
         command = command.term_width(80);
     }
-    let mut found = variables.doubts();
     let matches = command.try_get_matches_from_mut(words).map_err(|error| variables.blame(error));
     let args = matches.and_then(|matches| {
-        found.extend(doubts(&command, &matches, &variables, &|_, _| Vec::new()));
         let mut args = A::from_arg_matches(&matches)?;
         finish(&mut args, &matches);
         Ok(args)
     });
-    (args, found, variables)
+    (args, variables.doubts(), variables)
 }
 
 /// Returns whether the user typed `--node` but not `--socket`. In that case, the typed node name
@@ -60,45 +55,4 @@ pub fn ignoring_case(command: Command) -> Command {
         arg.ignore_case(takes_values)
     };
     command.mut_args(relax).mut_subcommands(ignoring_case)
-}
-
-/// Returns warnings about command-line values that are valid but may be mistakes, such as `5M`
-/// (months) for five minutes. Each warning names its flag or environment variable. The callback
-/// `more` adds the program's own warnings about a value.
-pub fn doubts(
-    command: &Command,
-    matches: &ArgMatches,
-    variables: &Variables,
-    more: &dyn Fn(&Arg, &str) -> Vec<String>,
-) -> Vec<String> {
-    let mut found = Vec::new();
-    for arg in command.get_arguments() {
-        let id = arg.get_id().as_str();
-        let Ok(Some(values)) = matches.try_get_raw(id) else { continue };
-        let variable = variables.name_of(arg);
-        if variable.is_none() && matches.value_source(id) == Some(ValueSource::DefaultValue) {
-            continue;
-        }
-        let is_duration = arg.get_value_parser().type_id() == TypeId::of::<Duration>();
-        for text in values.filter_map(|value| value.to_str()) {
-            let months = is_duration.then(|| duration::months_doubt(text)).flatten();
-            for warning in months.into_iter().chain(more(arg, text)) {
-                found.push(match (variable, arg.get_long()) {
-                    (Some(variable), _) => format!("{variable}={text}: {warning}"),
-                    (None, Some(flag)) => format!("--{flag} '{text}': {warning}"),
-                    (None, None) => format!("'{text}': {warning}"),
-                });
-            }
-        }
-    }
-    if let Some((name, inner)) = matches.subcommand()
-        && let Some(subcommand) = command.find_subcommand(name)
-    {
-        // Add the subcommand's warnings. Drop the duplicates, which arise because clap reports a
-        // global flag for both the command and its subcommand.
-        let mut inner = doubts(subcommand, inner, variables, more);
-        inner.retain(|warning| !found.contains(warning));
-        found.append(&mut inner);
-    }
-    found
 }

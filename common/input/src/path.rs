@@ -10,29 +10,24 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 const REMOTE_STORES: [&str; 9] =
     ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
 
-/// Returns the clap parser for the path of a backup, which refuses URLs.
+/// Returns the clap parser for the path of a backup, which refuses URLs and remote paths.
 #[must_use]
 pub fn backup() -> impl TypedValueParser<Value = PathBuf> {
-    let refusal = "expected a local path, not a URL; for off-site backups, see distdbctl help \
-                   restore. If it is a local path, put ./ before it";
-    PathBufValueParser::new()
-        .try_map(move |path| if is_url(&path) { Err(refusal) } else { Ok(path) })
+    let refusal = "expected a local path, not a URL or HOST:PATH; for off-site backups, see \
+                   distdbctl help restore. If it is a local path, put ./ before it";
+    PathBufValueParser::new().try_map(move |path| {
+        if is_url(&path) || is_remote(&path) { Err(refusal) } else { Ok(path) }
+    })
 }
 
-/// Returns a warning if `path` looks like a remote path of rclone or scp, such as `host:file`. Such
-/// a path is not refused, because it is a valid local file name.
-#[must_use]
-pub fn warning(path: &Path) -> Option<String> {
+/// Whether `path` looks like a remote path of rclone or scp, such as `host:file`. A colon between
+/// digits is part of a time, as in `backup-12:30`.
+fn is_remote(path: &Path) -> bool {
     let text = path.to_string_lossy();
-    let (before, after) = text.split('/').next()?.split_once(':')?;
     let is_digit = |c: char| c.is_ascii_digit();
-    let is_time = before.ends_with(is_digit) && after.starts_with(is_digit);
-    (!is_time).then(|| {
-        format!(
-            "{text:?} is a local path, so nothing is uploaded; for off-site backups, see distdbctl \
-             help restore. Put ./ before it to avoid this warning"
-        )
-    })
+    let parts = text.split('/').next().and_then(|first| first.split_once(':'));
+    parts
+        .is_some_and(|(before, after)| !(before.ends_with(is_digit) && after.starts_with(is_digit)))
 }
 
 fn is_url(path: &Path) -> bool {

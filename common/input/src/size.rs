@@ -28,12 +28,15 @@ pub fn read(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| EXPECTED.to_owned())
 }
 
-/// Returns a warning if `text` is a bare number below one mebibyte. Use it for settings that are
-/// usually many mebibytes, where the user probably forgot the unit.
-pub fn unit_doubt(text: &str) -> Option<String> {
-    let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..1 << 20).contains(bytes))?;
+/// Checks the value of a setting that is usually many mebibytes.
+///
+/// # Errors
+///
+/// Fails if `text` is a bare number below one mebibyte, which has probably lost its unit.
+pub fn check_unit(text: &str) -> Result<(), String> {
+    let Ok(bytes @ 1..0x10_0000) = text.trim().parse::<u64>() else { return Ok(()) };
     let units = if bytes <= 64 { format!("{bytes}M or {bytes}G") } else { format!("{bytes}M") };
-    Some(format!("a number alone means bytes; write {units}, or {bytes}B if that is intended"))
+    Err(format!("the number needs a unit; write {units}, or {bytes}B for bytes"))
 }
 
 fn unit_bytes(unit: &str) -> Option<u128> {
@@ -86,9 +89,11 @@ mod tests {
     }
 
     #[test]
-    fn a_small_number_alone_is_doubted() {
-        assert!(unit_doubt("2048").unwrap().contains("2048M"));
-        assert!(unit_doubt("2").unwrap().contains("2G"));
-        assert_eq!(["2048B", "2K", "8589934592"].map(unit_doubt), [None, None, None]);
+    fn a_small_number_needs_a_unit() {
+        assert!(check_unit("2048").unwrap_err().contains("2048M"));
+        assert!(check_unit("2").unwrap_err().contains("2G"));
+        for text in ["2048B", "2K", "1048576"] {
+            assert_eq!(check_unit(text), Ok(()));
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Parses points in time, as people type them and as distdb, date(1), journalctl and logs print
 //! them.
 //!
-//! A time without a zone is read as UTC, because existing scripts rely on that. If the local zone
-//! would give a different instant, the result has a warning. A local time that occurs twice or
-//! never, because of a daylight saving change, is refused.
+//! A time without a zone is accepted only if UTC and the local zone give the same instant. A local
+//! time that occurs twice or never, because of a daylight saving change, is refused. So is a time
+//! in the future, because every time selects a past state.
 
 mod fields;
 mod zone;
@@ -20,19 +20,11 @@ use crate::time::fields::{ParsedZone, TimestampFields};
 const EXPECTED: &str = "expected a time such as '10 min ago', '2026-01-31 12:00 local', \
                         2026-01-31T12:00:00Z, @SECONDS or the output of date -Is";
 
-/// A time may be this far in the future without a warning, because the node that printed it may
-/// have a clock that is ahead of this machine's.
+/// A time may be this far in the future, because the node that printed it may have
+/// a clock that is ahead of this machine's.
 const CLOCK_SKEW_MS: u64 = 2_000;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
-
-/// A parsed point in time, with any warnings about how the text was interpreted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Reading {
-    pub unix_ms: u64,
-    pub doubts: Vec<String>,
-}
 
 /// A parser for points in time. It holds the current time and the local zone, which relative times
 /// such as `10 min ago` need.
@@ -50,37 +42,36 @@ impl Clock {
         Self { now: Timestamp::now(), local: zone::local() }
     }
 
-    /// Parses a point in time. Fractions of a millisecond are dropped.
+    /// Parses a point in time into Unix milliseconds. Fractions of a millisecond are dropped.
     ///
     /// # Errors
     ///
     /// Returns a message for the user that says what is wrong, and what to type instead.
-    pub fn read(&self, text: &str) -> Result<Reading, String> {
+    pub fn read(&self, text: &str) -> Result<u64, String> {
         let text = text.trim().trim_matches(['"', '\'']).trim().replace('\u{2212}', "-");
-        let mut doubts = Vec::new();
-        let unix_ms = if let Some(seconds) = text.strip_prefix('@') {
+        let unix_ms = if let Some(unix_ms) = self.bare_milliseconds(text.trim_start_matches('@')) {
+            unix_ms
+        } else if let Some(seconds) = text.strip_prefix('@') {
             since_epoch(seconds).ok_or(EXPECTED)?
-        } else if let Some(unix_ms) = self.bare_milliseconds(&text) {
-            unix_ms
-        } else if let Some(unix_ms) = self.relative(&text.to_lowercase(), &mut doubts) {
-            unix_ms
+        } else if text.eq_ignore_ascii_case("now") {
+            self.now_ms()
+        } else if text.eq_ignore_ascii_case("yesterday") {
+            self.now_ms().checked_sub(DAY_MS).ok_or(BEFORE_1970)?
         } else if let Some(age) = age(&text) {
-            doubts.extend(duration::months_doubt(&age));
-            self.before(duration::read(&age).map_err(|_| EXPECTED)?).ok_or(BEFORE_1970)?
+            self.before(duration::read(&age)?).ok_or(BEFORE_1970)?
         } else {
             let fields = TimestampFields::read(without_file_name(&text));
             let fields = fields.map_err(|why| why.unwrap_or_else(|| expected(&text)))?;
-            let instant = self.instant(&fields, &mut doubts)?;
-            if fields.days_ahead.is_some() && fields.time.is_none() {
-                doubts.push(format!(
-                    "this is read as the start of that day, {instant}; add 00:00 for that, or \
-                     write 'now' or '1 day ago' for the time of day"
-                ));
-            }
-            u64::try_from(instant.as_millisecond()).map_err(|_| BEFORE_1970)?
+            u64::try_from(self.instant(&fields)?.as_millisecond()).map_err(|_| BEFORE_1970)?
         };
-        doubts.extend(self.future_warning(unix_ms));
-        Ok(Reading { unix_ms, doubts })
+        if unix_ms > self.now_ms() + CLOCK_SKEW_MS {
+            return Err(format!(
+                "that is in the future: it is {:.0} on this machine; write 'now' for the latest \
+                 state, or give a revision",
+                self.now
+            ));
+        }
+        Ok(unix_ms)
     }
 
     /// Parses a plain number as a Unix time in milliseconds, such as `1767225600000`. Returns
@@ -91,40 +82,15 @@ impl Clock {
         text.trim().parse().ok().filter(|ms| plausible.contains(ms))
     }
 
-    /// Returns a warning if a revision number looks like a Unix time, as printed by `date +%s`.
-    pub fn revision_doubt(&self, revision: u64) -> Option<String> {
+    /// Returns a hint if a revision number looks like a Unix time, as printed by `date +%s`.
+    pub fn revision_hint(&self, revision: u64) -> Option<String> {
         let unix_ms = self.bare_milliseconds(&format!("{revision}000"))?;
         let time = to_timestamp(unix_ms)?;
         Some(format!("a number alone is a revision; write @{revision} for the time {time}"))
     }
 
-    /// Parses the words `now` and `yesterday`. The latter gets a warning, because date(1) reads it
-    /// as 24 hours ago, but journalctl as the start of that day.
-    fn relative(&self, word: &str, doubts: &mut Vec<String>) -> Option<u64> {
-        let unix_ms = match word {
-            "now" => return Some(self.now_ms()),
-            "yesterday" => self.now_ms().checked_sub(DAY_MS)?,
-            _ => return None,
-        };
-        doubts.push(format!(
-            "this is read as 24 hours ago, {}; write '1 day ago' for that, or \
-             'yesterday 00:00 local' for the start of that day",
-            to_timestamp(unix_ms)?
-        ));
-        Some(unix_ms)
-    }
-
-    fn instant(
-        &self,
-        fields: &TimestampFields,
-        doubts: &mut Vec<String>,
-    ) -> Result<Timestamp, String> {
-        let Some(given) = &fields.zone else {
-            let typed = self.civil(fields, &TimeZone::UTC)?;
-            let instant = zone::to_instant(typed, &TimeZone::UTC)?;
-            doubts.extend(self.zone_warning(fields, instant));
-            return Ok(instant);
-        };
+    fn instant(&self, fields: &TimestampFields) -> Result<Timestamp, String> {
+        let Some(given) = &fields.zone else { return self.instant_without_zone(fields) };
         let zone = match given {
             ParsedZone::Offset(offset) => TimeZone::fixed(*offset),
             ParsedZone::Local => self.local.clone()?,
@@ -157,37 +123,20 @@ impl Clock {
         Ok(date.to_datetime(fields.time.unwrap_or(Time::midnight())))
     }
 
-    /// Returns a warning if a time without a zone means different instants in UTC and in the local
-    /// zone, or if its local meaning can't be determined.
-    fn zone_warning(&self, fields: &TimestampFields, as_utc: Timestamp) -> Option<String> {
-        let as_local = |local: &TimeZone| {
-            let instant = zone::to_instant(self.civil(fields, local)?, local)?;
-            Ok((instant, zone::spelling(instant, local)))
-        };
-        let other = match self.local.as_ref().map_err(Clone::clone).and_then(as_local) {
-            Ok((instant, _)) if instant == as_utc => return None,
-            Ok((instant, spelling)) => {
-                format!("for local time, which is {instant}, write {spelling} or add ' local'")
+    /// Reads a time that names no zone. Fails unless it means the same instant in UTC, which distdb
+    /// prints, and in the local zone, which other programs print.
+    fn instant_without_zone(&self, fields: &TimestampFields) -> Result<Timestamp, String> {
+        let in_zone = |zone: &TimeZone| zone::to_instant(self.civil(fields, zone)?, zone);
+        let as_utc = in_zone(&TimeZone::UTC)?;
+        let as_local = self.local.clone().and_then(|local| Ok((in_zone(&local)?, local)));
+        let other = match as_local {
+            Ok((instant, _)) if instant == as_utc => return Ok(as_utc),
+            Ok((instant, local)) => {
+                format!("for local time, add ' local' or write {}", zone::spelling(instant, &local))
             }
             Err(why) => format!("as for local time, {why}"),
         };
-        Some(format!("a time without a zone is read as UTC; write {as_utc} for that; {other}"))
-    }
-
-    fn future_warning(&self, unix_ms: u64) -> Option<String> {
-        let ahead_ms = unix_ms.checked_sub(self.now_ms()).filter(|ms| *ms > CLOCK_SKEW_MS)?;
-        let seconds = unix_ms / 1_000;
-        if self.bare_milliseconds(&seconds.to_string()).is_some() {
-            return Some(format!(
-                "this is far in the future, because @ counts seconds; write @{}.{:03} for \
-                 milliseconds",
-                seconds / 1_000,
-                seconds % 1_000,
-            ));
-        }
-        let ahead = humantime::format_duration(Duration::from_secs(ahead_ms / 1_000));
-        let now = to_timestamp(self.now_ms() / 1_000 * 1_000)?;
-        Some(format!("this is {ahead} in the future; it is {now} now"))
+        Err(format!("the time needs a zone; for UTC, add Z, as in {as_utc}; {other}"))
     }
 
     fn before(&self, age: Duration) -> Option<u64> {

@@ -10,7 +10,7 @@ use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::frame;
 use distdb_protocol::ops::request::Call;
 
-use crate::raw::discovery::{self, SOCKET, SYSTEM};
+use crate::raw::discovery::{self, SOCKET};
 use crate::raw::{self, Connection, Transport};
 
 /// The configuration of a client: which sockets it connects to, and how it sends requests.
@@ -58,25 +58,38 @@ impl Config {
     /// 2. the sockets of the nodes in `DISTDB_NODE`, a comma-separated list of names;
     /// 3. the only socket in the runtime directory.
     ///
-    /// The runtime directory is `DISTDB_RUNTIME_DIR` if that is set, else the user's own if it
-    /// exists, else `/run/distdb`. `DISTDB_DAEMON_USER` sets [`Config::daemon_user`].
+    /// The runtime directory is `DISTDB_RUNTIME_DIR` if that is set. Otherwise it is `/run/distdb`,
+    /// except for a user who has a daemon of their own, even one that is down: they get
+    /// `$XDG_RUNTIME_DIR/distdb`. `DISTDB_DAEMON_USER` sets [`Config::daemon_user`].
     ///
     /// # Errors
     ///
     /// Fails if `DISTDB_NODE` has an invalid name, or if neither `DISTDB_SOCKET` nor `DISTDB_NODE`
-    /// is set and the runtime directory does not have exactly one socket.
+    /// is set and the runtime directory does not have exactly one socket. Also fails if
+    /// `DISTDB_HOST` is set, because the library can't reach another machine, and the local node
+    /// may belong to another cluster.
     pub fn from_env() -> Result<Self, Error> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let text = |name| variable(name).map(|value| value.to_string_lossy().trim().to_owned());
-        let given = variable("DISTDB_RUNTIME_DIR");
-        let is_given = given.is_some();
-        let is_root = nix::unistd::geteuid().is_root();
-        let dir = discovery::runtime_dir(given, is_root, variable("XDG_RUNTIME_DIR"));
-        let dir = dir.filter(|dir| is_given || dir.exists()).unwrap_or_else(|| SYSTEM.into());
+        let text = |name| {
+            let text = variable(name)?.to_string_lossy().trim().to_owned();
+            (!text.is_empty()).then_some(text)
+        };
+        if text("DISTDB_HOST").is_some() {
+            let message = "DISTDB_HOST is set, but the library reaches only nodes on this machine";
+            let error = Error::new(ErrorKind::Configuration, message);
+            return Err(error.with_hint("unset it, or run the program on that machine"));
+        }
+        let dir = || {
+            discovery::runtime_dir_of_client(variable("DISTDB_RUNTIME_DIR")).ok_or_else(|| {
+                let message = "this user has a daemon, but XDG_RUNTIME_DIR is not set";
+                Error::new(ErrorKind::Unreachable, message)
+                    .with_hint("set DISTDB_RUNTIME_DIR; the system's daemon is in /run/distdb")
+            })
+        };
         let sockets = match (variable("DISTDB_SOCKET"), text("DISTDB_NODE")) {
             (Some(socket), _) => vec![socket.into()],
-            (None, Some(names)) => sockets_of_nodes(&dir, &names)?,
-            (None, None) => vec![only_socket(&dir)?],
+            (None, Some(names)) => sockets_of_nodes(&dir()?, &names)?,
+            (None, None) => vec![only_socket(&dir()?)?],
         };
         Ok(Self { daemon_user: text("DISTDB_DAEMON_USER").map(Into::into), ..Self::new(sockets) })
     }

@@ -258,6 +258,17 @@ pub(crate) fn to_prefix(prefix: &str) -> Result<String, Error> {
     check_prefix(prefix).map(|()| prefix.to_owned()).map_err(|error| bad_key(&error))
 }
 
+/// Validates the prefix of a deletion, and refuses those that an empty variable leaves of `"{dir}"`
+/// and `"{dir}/"`.
+pub(crate) fn to_deleted_prefix(prefix: &str) -> Result<String, Error> {
+    let why = match prefix {
+        "" => "an empty prefix would remove every key; if that is intended, use delete_all",
+        "/" => r#"the prefix is only a slash; if that is intended, use delete_range("/", "0")"#,
+        _ => return to_prefix(prefix),
+    };
+    Err(invalid(ErrorCode::BadRequest, why))
+}
+
 pub(crate) fn to_value(value: &[u8]) -> Result<Value, Error> {
     Value::try_from(value.to_vec()).map_err(|error| invalid(ErrorCode::TooLarge, error))
 }

@@ -54,9 +54,19 @@ macro_rules! methods {
 
         /// Removes all keys that begin with `prefix`, and returns how many were removed.
         ///
-        /// **An empty prefix removes all keys,** so check a prefix that comes from a variable.
+        /// # Errors
+        ///
+        /// Refuses the prefixes `""` and `"/"`, which usually come from an empty variable. Use
+        /// [`Self::delete_all`] for all keys, and `delete_range("/", "0")` for those below `/`.
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
-            let request = Request::delete(Selection::Prefix(crate::key_value::to_prefix(prefix)?));
+            let prefix = crate::key_value::to_deleted_prefix(prefix)?;
+            let request = Request::delete(Selection::Prefix(prefix));
+            Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)
+        }
+
+        /// Removes all keys, and returns how many were removed.
+        pub $($async)? fn delete_all(&self) -> Result<u64, Error> {
+            let request = Request::delete(Selection::Prefix(String::new()));
             Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)
         }
 

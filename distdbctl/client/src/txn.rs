@@ -10,7 +10,9 @@ use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::transaction::{Assign, Comparison, Step, StepDone, Transaction};
 
-use crate::key_value::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
+use crate::key_value::{
+    Entry, Put, Written, invalid, to_deleted_prefix, to_key, to_prefix, to_value,
+};
 
 /// A transaction: conditions, and two branches of operations of which one is applied atomically.
 ///
@@ -229,10 +231,16 @@ impl Op {
 
     /// Creates an operation that removes all keys that begin with `prefix`.
     ///
-    /// **An empty prefix removes all keys** in raft mode.
+    /// The transaction is refused if `prefix` is `""` or `"/"`, which usually come from an empty
+    /// variable. Use [`Op::delete_all`] or [`Op::delete_range`] for those keys.
     pub fn delete_prefix(prefix: &str) -> Self {
-        let span = to_prefix(prefix).map(|prefix| Span::prefix(&prefix));
+        let span = to_deleted_prefix(prefix).map(|prefix| Span::prefix(&prefix));
         Self::new(span.map(DeleteRange::new).map(Step::DeleteRange))
+    }
+
+    /// Creates an operation that removes all keys in raft mode.
+    pub fn delete_all() -> Self {
+        Self::new(Ok(Step::DeleteRange(DeleteRange::new(Span::prefix("")))))
     }
 
     /// Creates an operation that adds `delta` to the integer stored under `key`.

@@ -2,7 +2,6 @@
 
 mod redaction;
 pub(crate) mod translation;
-mod value_warnings;
 
 use std::ffi::OsString;
 
@@ -32,7 +31,7 @@ pub(crate) struct CliArgs {
     pub(crate) globals: GlobalFlags,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Warnings about arguments that are valid, but that the user may have meant differently.
+    /// Warnings about environment variables, such as a misspelled name.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
     #[arg(skip)]
@@ -138,9 +137,9 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
     args.globals.is_timeout_given = !is_default || variables.has("DISTDB_TIMEOUT");
     if !matches!(args.command, Command::Complete { .. }) {
-        args.warnings =
-            [variables.doubts(), value_warnings::of(&definition, &matches, &variables)].concat();
+        args.warnings = variables.doubts();
     }
+    prefer_typed_node(&mut args.globals, &matches);
     args.variables = variables;
     args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
     if let Some(source) = value_source(&mut args.command) {
@@ -150,6 +149,20 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
         source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
     }
     Ok(args)
+}
+
+/// Makes a `--node` or `--socket` on the command line override both `DISTDB_SOCKET` and
+/// `DISTDB_NODE`. An empty value counts as not given.
+fn prefer_typed_node(globals: &mut GlobalFlags, matches: &ArgMatches) {
+    let is_typed = |id| {
+        matches.value_source(id) == Some(ValueSource::CommandLine)
+            && matches.get_raw(id).into_iter().flatten().any(|value| !value.is_empty())
+    };
+    match (is_typed("node"), is_typed("socket")) {
+        (true, false) => globals.socket.clear(),
+        (false, true) => globals.node.clear(),
+        (true, true) | (false, false) => {}
+    }
 }
 
 /// Parses `words`, accepting enum values in any letter case. Making clap ignore case is slow,
@@ -185,29 +198,13 @@ pub(crate) struct CommandParser {
     /// clap's definition of the commands. It is reused, because building it takes much longer than
     /// parsing a line.
     definition: clap::Command,
-    /// The warnings about the batch lines parsed so far, without duplicates. `take_warnings` has
-    /// already returned the first `warnings_taken` of them.
-    warnings: Vec<String>,
-    warnings_taken: usize,
 }
-
-/// The most warnings for one batch: a script tends to repeat its mistake in every line.
-const WARNINGS_MAX: usize = 10;
 
 impl CommandParser {
     pub(crate) fn new() -> Self {
         let definition = clap::Command::new("batch").no_binary_name(true).disable_help_flag(true);
         let definition = definition.disable_help_subcommand(true).subcommand_required(true);
-        Self {
-            definition: Command::augment_subcommands(definition),
-            warnings: Vec::new(),
-            warnings_taken: 0,
-        }
-    }
-
-    /// Returns the warnings that were added since the last call.
-    pub(crate) fn take_warnings(&mut self) -> &[String] {
-        &self.warnings[std::mem::replace(&mut self.warnings_taken, self.warnings.len())..]
+        Self { definition: Command::augment_subcommands(definition) }
     }
 
     pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
@@ -246,11 +243,6 @@ impl CommandParser {
                 parse_ignoring_case(&mut self.definition, &translation.map_err(with_inline_hint)?);
         }
         let mut matches = matches.map_err(|error| usage_error(&error))?;
-        for warning in value_warnings::of(&self.definition, &matches, &Variables::default()) {
-            if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
-        }
         Command::from_arg_matches_mut(&mut matches).map_err(|error| usage_error(&error))
     }
 }

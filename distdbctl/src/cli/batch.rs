@@ -31,7 +31,7 @@ pub(crate) fn batch(
     let input = pipeline::open(batch.file.as_deref())?;
     let mut client = CliNodeClient::new(globals)?;
     let checker = BatchPrefixChecker::new(client.another(), output.style());
-    let script = BatchScript::new(input, checker, output.style());
+    let script = BatchScript::new(input, checker);
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             PipelineLineOutcome::Answered(format, reply) => {

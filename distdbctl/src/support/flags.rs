@@ -105,8 +105,8 @@ pub(crate) struct AsOfFlags {
     /// As of this revision (raft mode)
     #[arg(long, value_name = "N", conflicts_with = "at")]
     pub(crate) rev: Option<u64>,
-    /// As of this time: '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z or @SECONDS;
-    /// without a zone, UTC (raft mode)
+    /// As of this time: '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z or @SECONDS
+    /// (raft mode)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = unix_ms)]
     pub(crate) at: Option<u64>,
 }
@@ -117,31 +117,28 @@ impl AsOfFlags {
     }
 }
 
-/// An operand that is either a revision or a time, with any warnings about how it was written.
+/// An operand that is either a revision or a time.
 #[derive(Debug, Clone)]
 pub(crate) struct RevisionOrTime {
     pub(crate) moment: Moment,
-    warnings: Vec<String>,
 }
 
 impl RevisionOrTime {
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let clock = Clock::system();
         match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
-            Some(revision) => {
-                let warnings = Vec::from_iter(clock.revision_doubt(revision));
-                Ok(Self { moment: Moment::Revision(revision), warnings })
-            }
-            None => clock
-                .read(text)
-                .map(|time| Self { moment: Moment::UnixMs(time.unix_ms), warnings: time.doubts }),
+            Some(revision) => Ok(Self { moment: Moment::Revision(revision) }),
+            None => clock.read(text).map(|unix_ms| Self { moment: Moment::UnixMs(unix_ms) }),
         }
     }
 
-    /// Returns the revision or time, after printing any warnings about how the user wrote it.
+    /// Returns the revision or time, after printing a hint if a revision looks like a Unix time.
+    /// Few clusters have such a revision, so the hint usually explains the failure that follows.
     pub(crate) fn warned(&self, output: &CliOutputStreams) -> Moment {
-        for warning in &self.warnings {
-            output.note(&format!("warning: {warning}"));
+        if let Moment::Revision(revision) = self.moment
+            && let Some(hint) = Clock::system().revision_hint(revision)
+        {
+            output.note(&hint);
         }
         self.moment
     }
@@ -151,7 +148,7 @@ fn unix_ms(text: &str) -> Result<u64, String> {
     let is_revision = text.parse::<u64>().is_ok();
     let explain =
         |why| if is_revision { format!("{why}, or --rev {text} for a revision") } else { why };
-    Clock::system().read(text).map(|time| time.unix_ms).map_err(explain)
+    Clock::system().read(text).map_err(explain)
 }
 
 pub(crate) fn conditions(guard: &ConditionFlags) -> Conditions {

@@ -59,6 +59,15 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if is_enough { Ok(duration) } else { Err("must be at least 1ms".to_owned()) }
 }
 
+/// From this number on, a delay without a unit is more likely milliseconds than seconds.
+const DELAY_SECONDS_MIN: u64 = 10;
+
+/// Parses a duration that is usually below a second, and may be zero.
+pub(crate) fn delay(text: &str) -> Result<Duration, String> {
+    duration::check_unit(text, DELAY_SECONDS_MIN)?;
+    duration_or_zero(text)
+}
+
 /// The shortest accepted TTL. A shorter lease could expire merely because a busy machine answers
 /// slowly.
 const TTL_MIN: Duration = Duration::from_secs(1);

@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         return run_command(MigrateArgs::parse_from(&words[1..]).run());
     }
     if words.get(1).is_some_and(|word| word == "passwd") {
-        return run_command(PasswdArgs::parse_from(&words[1..]).run());
+        return run_command(PasswdArgs::read(&words[1..]).run());
     }
     server::run(|| serve(&words))
 }

@@ -58,9 +58,6 @@ enum BackupTarget {
 impl MigrateArgs {
     /// Runs the migration, reports the result on stderr, and returns the exit code.
     pub async fn run(mut self) -> ExitCode {
-        if let Some(warning) = distdb_input::path::warning(&self.file) {
-            eprintln!("distdb-etcd: warning: {warning}");
-        }
         let Err((code, error)) = self.migrate().await else { return ExitCode::SUCCESS };
         eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
         code.into()

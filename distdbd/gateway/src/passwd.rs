@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "a command for a terminal")]
 
+use std::ffi::OsString;
 use std::io::{IsTerminal, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,6 +15,7 @@ use common::ops::etcd_auth::{AuthChange, AuthChanged, AuthFacts, AuthQuery, Auth
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::{Call, Request};
 use distdb_client::tokio::Client;
+use distdb_input::flags;
 
 use crate::args::Args;
 use crate::{password, prompt};
@@ -40,6 +42,14 @@ pub struct PasswdArgs {
 }
 
 impl PasswdArgs {
+    /// Parses the command line `words`. Exits after printing the help or a usage error.
+    pub fn read(words: &[OsString]) -> Self {
+        let (args, ..) = flags::read::<Self>(words, |args, matches| {
+            args.socket.take_if(|_| flags::is_socket_overridden(matches));
+        });
+        args.unwrap_or_else(|error| error.exit())
+    }
+
     /// Sets the password, reports any error on stderr, and returns the exit code.
     pub async fn run(self) -> ExitCode {
         let Err(error) = self.set().await else { return ExitCode::SUCCESS };

@@ -87,11 +87,10 @@ fn what_can_not_be_meant_is_refused() {
     }
 }
 
-fn settings(flags: &str) -> (DaemonArgs, String) {
+fn settings(flags: &str) -> Result<DaemonArgs, clap::Error> {
     let words = format!("distdbd --node n --listen 127.0.0.1:0 {flags}");
     let words: Vec<_> = words.split(' ').map(OsString::from).collect();
-    let ParsedCommandLine { read, warnings, .. } = read(DaemonArgs::command(), &words);
-    (read.expect(flags), warnings.concat())
+    read(DaemonArgs::command(), &words).read
 }
 
 #[test]
@@ -100,15 +99,22 @@ fn ordinary_spellings_give_the_same_settings() {
                  --election-timeout 1500ms --at 2026-01-31T11:00:00Z";
     let typed = "--mode Causal --fsync NEVER --log JSON --log-level Warning --quota 1.5gb \
                  --election-timeout 1.5 --at 2026-01-31T12:00+01:00";
-    assert_eq!(format!("{:?}", settings(typed)), format!("{:?}", settings(plain)));
+    assert_eq!(
+        format!("{:?}", settings(typed).unwrap()),
+        format!("{:?}", settings(plain).unwrap())
+    );
 }
 
 #[test]
-fn a_number_that_may_be_in_another_unit_keeps_its_meaning_with_a_warning() {
-    let (args, warnings) =
-        settings("--election-timeout 1000 --quota 2048 --history-age 24 --seat-after 5M");
-    assert_eq!((args.election_timeout.as_secs(), args.quota), (1_000, 2_048));
-    for spelling in ["1000ms", "2048M", "24h", "5m for minutes"] {
-        assert!(warnings.contains(spelling), "{spelling}: {warnings}");
+fn a_number_that_may_be_in_another_unit_is_refused() {
+    for (flag, spelling) in [
+        ("--election-timeout 1000", "1000ms"),
+        ("--heartbeat-interval 100", "100ms"),
+        ("--quota 2048", "2048M"),
+        ("--history-age 24", "24h"),
+        ("--seat-after 5M", "5m for minutes"),
+    ] {
+        let error = settings(flag).unwrap_err().to_string();
+        assert!(error.contains(spelling), "{flag}: {error}");
     }
 }

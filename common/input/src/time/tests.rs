@@ -82,7 +82,7 @@ fn check_formats(here: &Clock, instant: Timestamp, zone: &TimeZone, rerun: &str)
         let unix_ms = u64::try_from(instant.as_millisecond() / step * step).unwrap();
         match clock.read(text) {
             Err(why) if excuse.is_some_and(|part| why.contains(part)) => {}
-            read => assert_eq!(read, Ok(Reading { unix_ms, doubts: vec![] }), "{text}; {rerun}"),
+            read => assert_eq!(read, Ok(unix_ms), "{text}; {rerun}"),
         }
     };
     for (format, step) in ZONED {
@@ -135,38 +135,29 @@ fn typed_times_are_read() {
         ("An hour AGO", "2026-12-26T11:00:00Z"),
         ("2.hours.ago", "2026-12-26T10:00:00Z"),
         ("-1.5h", "2026-12-26T10:30:00Z"),
+        ("Yesterday", "2026-12-25T12:00:00Z"),
+        ("yesterday UTC", "2026-12-25T00:00:00Z"),
+        ("@1795629846097", "2026-11-25T18:04:06.097Z"),
         ("@1.5", "1970-01-01T00:00:01.5Z"),
     ] {
-        assert_eq!(read(text), (right.to_owned(), String::new()), "{text}");
+        assert_eq!(read(text), right, "{text}");
     }
 }
 
 #[test]
-fn a_time_without_a_zone_is_utc_and_both_readings_are_shown() {
-    let (time, warning) = read("2026-12-26 02:49:24");
-    assert_eq!(time, "2026-12-26T02:49:24Z");
-    for spelling in ["2026-12-26T02:49:24Z", "2026-12-26T02:49:24+01:00", "2026-12-26T01:49:24Z"] {
-        assert!(warning.contains(spelling), "{warning}");
+fn a_time_without_a_zone_is_read_only_where_local_time_is_utc() {
+    let why = berlin().read("2026-12-26 02:49:24").unwrap_err();
+    for spelling in ["2026-12-26T02:49:24Z", "2026-12-26T02:49:24+01:00", "' local'"] {
+        assert!(why.contains(spelling), "{why}");
     }
     let in_utc = Clock { local: Ok(TimeZone::UTC), ..berlin() };
-    assert_eq!(in_utc.read("2026-12-26 02:49:24").unwrap().doubts, [""; 0]);
+    assert_eq!(in_utc.read("2026-12-26 02:49:24"), Ok(1_798_253_364_000));
 }
 
 #[test]
-fn what_may_be_meant_otherwise_is_doubted() {
-    for (text, right, part) in [
-        ("2026-12-26", "2026-12-26T00:00:00Z", "2026-12-26T00:00:00+01:00"),
-        ("2026-10-25 02:30", "2026-10-25T02:30:00Z", "twice"),
-        ("Yesterday", "2026-12-25T12:00:00Z", "24 hours ago"),
-        ("1M ago", "2026-11-26T01:26:24Z", "1m for minutes"),
-        ("2026-12-26T13:00Z", "2026-12-26T13:00:00Z", "1h in the future"),
-    ] {
-        let (time, warning) = read(text);
-        assert!(time == right && warning.contains(part), "{text}: {time}, {warning}");
-    }
-    assert!(berlin().read("@1795629846097").unwrap().doubts[0].contains("@1795629846.097"));
-    assert!(berlin().revision_doubt(1_795_629_846).unwrap().contains("@1795629846"));
-    assert_eq!([17, 1 << 32].map(|revision| berlin().revision_doubt(revision)), [None, None]);
+fn a_revision_that_looks_like_a_unix_time_gets_a_hint() {
+    assert!(berlin().revision_hint(1_795_629_846).unwrap().contains("@1795629846"));
+    assert_eq!([17, 1 << 32].map(|revision| berlin().revision_hint(revision)), [None, None]);
 }
 
 #[test]
@@ -181,18 +172,17 @@ fn a_refusal_says_what_to_type() {
         ("2026-02-30", "no such date"),
         ("Mon 2026-12-26", "Saturday"),
         ("1960-01-01T00:00:00Z", "1970"),
+        ("2026-12-26", "2026-12-26T00:00:00+01:00"),
+        ("2026-10-25 02:30", "twice"),
+        ("1M ago", "1m for minutes"),
+        ("2026-12-26T13:00Z", "in the future"),
+        ("9999-12-31T23:59:59Z", "'now'"),
         ("10 min", "'10 min ago'"),
         ("1795629846", "@1795629846"),
     ] {
         let why = berlin().read(text).expect_err(text);
         assert!(why.contains(part), "{text}: {why}");
     }
-}
-
-#[test]
-fn a_day_alone_and_the_end_of_time_are_read_with_a_warning() {
-    assert!(read("yesterday UTC").1.contains("the start of that day, 2026-12-25T00:00:00Z"));
-    assert!(read("9999-12-31T23:59:59Z").1.contains("in the future"));
 }
 
 #[test]
@@ -210,7 +200,7 @@ fn no_part_of_a_text_is_skipped() {
 fn an_unknown_local_zone_is_never_taken_for_utc() {
     let clock = Clock { local: Err("it is unknown".to_owned()), ..berlin() };
     assert_eq!(clock.read("2026-12-26 02:49 local"), Err("it is unknown".to_owned()));
-    assert!(clock.read("2026-12-26 02:49").unwrap().doubts[0].ends_with("it is unknown"));
+    assert!(clock.read("2026-12-26 02:49").unwrap_err().ends_with("it is unknown"));
     assert_eq!(clock.read("2026-12-26 02:49 CET"), berlin().read("2026-12-26T01:49Z"));
 }
 
@@ -219,9 +209,8 @@ fn berlin() -> Clock {
     Clock { now, local: Ok(TimeZone::posix(BERLIN).unwrap()) }
 }
 
-/// Parses `text` with a clock in Berlin, and returns the instant and the warnings.
-fn read(text: &str) -> (String, String) {
-    let Reading { unix_ms, doubts } =
-        berlin().read(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-    (to_timestamp(unix_ms).unwrap().to_string(), doubts.concat())
+/// Parses `text` with a clock in Berlin, and returns the instant.
+fn read(text: &str) -> String {
+    let unix_ms = berlin().read(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+    to_timestamp(unix_ms).unwrap().to_string()
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use distdb_protocol::identity::NodeName;
+use nix::unistd::{User, geteuid};
 
 /// The name of the socket in a node's directory.
 pub const SOCKET: &str = "control.sock";
@@ -28,6 +29,40 @@ pub fn runtime_dir(
     given.or_else(|| is_root.then(|| SYSTEM.into())).or_else(of_session)
 }
 
+/// Returns the runtime directory in which a client looks for sockets: `given` if it is set, the
+/// user's own if they run a daemon, and otherwise [`SYSTEM`]. Returns `None` if the user runs a
+/// daemon, but `XDG_RUNTIME_DIR` is not set.
+pub fn runtime_dir_of_client(given: Option<OsString>) -> Option<PathBuf> {
+    let is_root = geteuid().is_root();
+    let is_given = given.as_ref().is_some_and(|dir| !dir.is_empty());
+    let own = runtime_dir(given, is_root, env::var_os("XDG_RUNTIME_DIR"));
+    if is_root || is_given {
+        return own;
+    }
+    // If there is no system-wide runtime directory, choose the user's own even if it does not exist
+    // yet: the user's first daemon may be about to create it.
+    let may_be_own = own.as_ref().is_some_and(|dir| dir.exists() || !Path::new(SYSTEM).exists());
+    if may_be_own || has_private_daemon() { own } else { Some(SYSTEM.into()) }
+}
+
+/// Whether this user seems to run their own daemon, because one of distdbd's per-user directories
+/// exists. Such a user must not be sent to the system's daemon, which may belong to another
+/// cluster.
+fn has_private_daemon() -> bool {
+    let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let in_home = |home: PathBuf| home.join(".local/state/distdb");
+    let directories = [
+        variable("DISTDB_DATA_DIR"),
+        variable("XDG_STATE_HOME").map(|state| state.join("distdb")),
+        variable("HOME").map(in_home),
+        // Also try the default paths for this uid. Under cron and su, the environment variables
+        // above may be missing, or belong to another user.
+        User::from_uid(geteuid()).ok().flatten().map(|user| in_home(user.dir)),
+        Some(format!("/run/user/{}/distdb", geteuid()).into()),
+    ];
+    directories.iter().flatten().any(|dir| dir.exists())
+}
+
 /// Lists the nodes that have a socket in `runtime_dir`, with the sockets' paths, sorted by name.
 pub fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
     // Ignore errors: a missing or unreadable directory counts as having no sockets.
@@ -46,7 +81,7 @@ pub fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
 /// Finds the socket of `node`, or the only socket in the runtime directory if `node` is `None`.
 /// Used by servers that run beside the daemon, such as the etcd gateway.
 pub fn socket_of(node: Option<&NodeName>, given_dir: Option<PathBuf>) -> io::Result<PathBuf> {
-    let is_root = nix::unistd::geteuid().is_root();
+    let is_root = geteuid().is_root();
     let own = || runtime_dir(None, is_root, env::var_os("XDG_RUNTIME_DIR"));
     let dir = given_dir.or_else(|| own().filter(|dir| dir.exists()));
     let dir = dir.unwrap_or_else(|| SYSTEM.into());

@@ -185,7 +185,7 @@ fn units_and_enumerations_ignore_case() {
 }
 
 #[test]
-fn an_ambiguous_value_gets_one_warning() {
+fn an_ambiguous_value_is_refused_with_its_spellings() {
     for (line, spelling) in [
         ("put k v --ttl 5M", "5m for minutes"),
         ("--timeout 5M lease renew 1", "5months"),
@@ -196,10 +196,10 @@ fn an_ambiguous_value_gets_one_warning() {
         ("render a b --settle 300", "300ms"),
         ("list --at 2999-01-01T00:00Z", "future"),
     ] {
-        let warnings = read(line).warnings;
-        assert!(warnings.len() == 1 && warnings[0].contains(spelling), "{line}: {warnings:?}");
+        let error = parse(&words(line)).expect_err(line).to_string();
+        assert!(error.contains(spelling), "{line}: {error}");
     }
-    assert_eq!(read("put 5M 5M --ttl 300").warnings, [""; 0]);
+    assert!(parse(&words("put 5M 5M --ttl 300")).is_ok());
     assert!(parse(&words("backup --follow d --keep 30:1")).is_err());
 }
 

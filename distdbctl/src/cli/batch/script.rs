@@ -19,7 +19,6 @@ use crate::support::pipeline::{
     self, InvalidInputLine, PipelineInput, PipelineReadOutcome, PipelineRequestSource,
 };
 use crate::term::error::CliError;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// The size limit of one command in a batch. A `put` can hold two values (the new one and
 /// `--if-value`), and shell quoting can make each five times as long. That needs 10 times the value
@@ -31,7 +30,6 @@ pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
     checker: BatchPrefixChecker,
-    style: StderrMessageStyle,
     lines_read: u64,
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
@@ -79,13 +77,9 @@ impl PipelineRequestSource for BatchScript {
 }
 
 impl BatchScript {
-    pub(super) fn new(
-        input: PipelineInput,
-        checker: BatchPrefixChecker,
-        style: StderrMessageStyle,
-    ) -> Self {
+    pub(super) fn new(input: PipelineInput, checker: BatchPrefixChecker) -> Self {
         let reader = CommandParser::new();
-        Self { input, reader, checker, style, lines_read: 0, is_crlf: false, open: None }
+        Self { input, reader, checker, lines_read: 0, is_crlf: false, open: None }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
@@ -147,11 +141,6 @@ impl BatchScript {
                 }
             }
         };
-        for warning in self.reader.take_warnings() {
-            let line = open.first_line;
-            CliOutputStreams::with_style(self.style)
-                .note(&format!("warning: line {line}: {warning}"));
-        }
         match parsed {
             // Refuse a request that exceeds the protocol's line limit. Encoding makes a command at
             // most six times as long, so a command below an eighth of the limit needs no exact

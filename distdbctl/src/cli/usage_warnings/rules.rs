@@ -8,7 +8,6 @@ use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::command_table::Command;
 use crate::cli::usage_warnings::{UsageWarning, UsageWarningCondition, UsageWarningTiming};
 use crate::cmd::cluster::access::AccessCommand;
-use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs, is_question};
 use crate::cmd::cluster::mode::ModeCommand;
 use crate::cmd::cluster::sync::SyncArgs;
 use crate::cmd::config::diff::DiffArgs;
@@ -117,7 +116,6 @@ impl UsageWarningContext {
             Command::Txn(TxnArgs { text: Some(text), .. }) => {
                 file_as_txn_warning(text).into_iter().collect()
             }
-            Command::Backup(backup) => backup_verb_warning(backup).into_iter().collect(),
             _ => Vec::new(),
         }
     }
@@ -366,21 +364,4 @@ fn file_as_txn_warning(text: &OsStr) -> Option<UsageWarning> {
         warning
             .suggesting(move |line| line.without_last_operand().with_flag("--file", Some(&file))),
     )
-}
-
-fn backup_verb_warning(backup: &BackupArgs) -> Option<UsageWarning> {
-    let file = backup.file.as_deref()?.to_str()?;
-    let message = || {
-        let uncounted =
-            if is_question(file.as_ref()) { ", which health does not count" } else { "" };
-        let help = if file == "restore" { "help restore" } else { "backup -h" };
-        format!(
-            "backup has no command {file}, and has written a backup to ./{file}{uncounted}; see \
-             distdbctl {help}"
-        )
-    };
-    BACKUP_VERBS
-        .split(' ')
-        .any(|verb| verb == file)
-        .then(|| UsageWarning::new(UsageWarningTiming::End, message()))
 }

@@ -41,9 +41,8 @@ pub(crate) fn run(
     let read = args.freshness.read();
     let no_history = args.no_history;
     let spec = backup::Backup { read, no_history, ..backup::Backup::new() };
-    let target = args.file.as_deref().or(args.follow.as_deref());
-    if let Some(warning) = target.and_then(distdb_input::path::warning) {
-        output.note(&warning);
+    if let Some(file) = &args.file {
+        flags::refuse_verb(file)?;
     }
     match (&args.look, &args.follow) {
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
@@ -104,12 +103,8 @@ fn back_up_once(
         Some(file) => replacing::finish(file, output)?,
         None => output.flush()?,
     }
-    // Tell the cluster that a backup was made, which clears its alert about an overdue backup. Skip
-    // that after a command such as `backup status`: it has written a file named `status`, but the
-    // user probably wanted information, not a backup.
-    if !path.is_some_and(flags::is_question) {
-        report(client, spec);
-    }
+    // Tell the cluster that a backup was made, which clears its alert about an overdue backup.
+    report(client, spec);
     if output.is_verbose() {
         output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
     }

@@ -2,10 +2,7 @@
 
 use std::io::{self, Read};
 use std::net::Shutdown;
-use std::path::Path;
 use std::time::Instant;
-
-use distdb_client::raw::discovery;
 
 use crate::term::client::connection::NodeConnection;
 use crate::term::client::connection::remote::SshBridgeGreeting;
@@ -19,29 +16,13 @@ pub(crate) fn bridge(
     globals: &GlobalFlags,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let mut globals = globals.clone();
-    let mut skips_own_daemon = false;
-    // This is the remote end of `--host`. If it finds no socket, it falls back to the system-wide
-    // daemon, even if the user has a daemon of their own that is just down. Local commands don't
-    // fall back in that case, but existing scripts rely on `--host` doing so.
-    if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
-        skips_own_daemon = globals.socket.is_empty()
-            && !sockets::runtime_dir(&globals).is_ok_and(|dir| dir == Path::new(discovery::SYSTEM));
-        globals.runtime_dir = Some(discovery::SYSTEM.into());
-    }
     let deadline = Instant::now() + globals.timeout;
-    let mut stream = match sockets::one(&globals)
-        .and_then(|socket| NodeConnection::open(&globals, &socket, deadline))
+    let mut stream = match sockets::one(globals)
+        .and_then(|socket| NodeConnection::open(globals, &socket, deadline))
     {
         Ok(connection) => connection.into_stream(),
         Err(error) => return output.json(&greeting(&error)).map(|()| error.exit()),
     };
-    if skips_own_daemon {
-        output.note(
-            "warning: the remote user's own daemon is down, so the system's is used; choose one \
-             with --runtime-dir (the system's: /run/distdb)",
-        );
-    }
     let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
     let mut requests =
         requests.map_err(|error| CliError::new(LocalErrorCode::Input, error.to_string()))?;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand};
 use common::ops::fault::{self, Direction, FaultKind, Faults};
 use common::ops::request::Request;
-use distdb_input::{duration, size};
+use distdb_input::size;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
-use crate::term::arguments::duration_or_zero;
+use crate::term::arguments::{delay, duration_or_zero};
 use crate::term::error::CliError;
 
 /// The subcommands of `fault`.
@@ -40,7 +40,7 @@ pub(crate) enum FaultCommand {
         /// The peer's name, or '*' for all
         peer: String,
         /// The additional time
-        #[arg(value_parser = duration_or_zero)]
+        #[arg(value_parser = delay)]
         duration: Duration,
         #[command(flatten)]
         ways: FaultDirectionFlags,
@@ -65,7 +65,7 @@ pub(crate) enum FaultCommand {
     /// Slow down each sync of the node's disk
     Disk {
         /// The additional time
-        #[arg(value_parser = duration_or_zero)]
+        #[arg(value_parser = delay)]
         duration: Duration,
     },
     /// Shift the node's wall clock
@@ -102,7 +102,6 @@ pub(crate) fn offset(text: &str) -> Result<i64, String> {
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
     let wrong = "expected a duration with an optional sign, such as 1h, -1h or 0s";
-    duration::read(length).map_err(|_| wrong)?;
     let length = duration_or_zero(length)?;
     let ms = i64::try_from(length.as_millis()).map_err(|_| wrong)?;
     Ok(if is_negative { -ms } else { ms })

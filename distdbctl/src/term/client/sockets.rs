@@ -1,10 +1,9 @@
 //! Chooses the control sockets that a command connects to.
 //!
-//! The order of precedence is `--socket`, `$DISTDB_SOCKET`, `--node`, `$DISTDB_NODE`, and then the
-//! only socket in the runtime directory. `clap` treats a flag and its variable as one setting, and
-//! prefers the flag.
+//! The order of precedence is `--socket`, `--node`, `$DISTDB_SOCKET`, `$DISTDB_NODE`, and then the
+//! only socket in the runtime directory. The parser of the command line has already dropped a
+//! variable that a flag overrides.
 
-use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -12,7 +11,7 @@ use std::{env, fs};
 use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::discovery::{self, SOCKET, SYSTEM, sockets_in};
-use nix::unistd::{User, geteuid};
+use nix::unistd::geteuid;
 
 use crate::term::arguments;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -150,44 +149,7 @@ fn no_socket(runtime_dir: &Path) -> CliError {
 /// Returns the directory that holds the nodes' sockets. A user who runs no daemon of their own gets
 /// the system's directory.
 pub(crate) fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
-    let is_root = geteuid().is_root();
-    let own = runtime_dir_of(globals.runtime_dir.clone(), is_root, env::var_os("XDG_RUNTIME_DIR"));
-    if is_root || globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
-        return own;
-    }
-    // If there is no system-wide runtime directory, choose the user's own even if it does not exist
-    // yet: the user's first daemon may be about to create it.
-    let may_be_own = own.as_ref().is_ok_and(|dir| dir.exists() || !Path::new(SYSTEM).exists());
-    if may_be_own || has_private_daemon() { own } else { Ok(SYSTEM.into()) }
-}
-
-/// Whether this user seems to run their own daemon, because one of distdbd's per-user directories
-/// exists. Such a user must not be sent to the system's daemon, which may belong to another
-/// cluster.
-fn has_private_daemon() -> bool {
-    let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let in_home = |home: PathBuf| home.join(".local/state/distdb");
-    let directories = [
-        variable("DISTDB_DATA_DIR"),
-        variable("XDG_STATE_HOME").map(|state| state.join("distdb")),
-        variable("HOME").map(in_home),
-        // Also try the default paths for this uid. Under cron and su, the environment variables
-        // above may be missing, or belong to another user.
-        User::from_uid(geteuid()).ok().flatten().map(|user| in_home(user.dir)),
-        Some(format!("/run/user/{}/distdb", geteuid()).into()),
-    ];
-    directories.iter().flatten().any(|dir| dir.exists())
-}
-
-/// Chooses the directory that holds the nodes' sockets. `given`, the value of `--runtime-dir`, wins
-/// unless it is empty. Otherwise root gets the system's directory. Other users get one below
-/// `of_session`, the value of `XDG_RUNTIME_DIR`.
-fn runtime_dir_of(
-    given: Option<OsString>,
-    is_root: bool,
-    of_session: Option<OsString>,
-) -> Result<PathBuf, CliError> {
-    discovery::runtime_dir(given, is_root, of_session).ok_or_else(|| {
+    discovery::runtime_dir_of_client(globals.runtime_dir.clone()).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
         CliError::new(LocalErrorCode::Ambiguous, message).with_hint(
             "set one for your own daemon, or use --runtime-dir /run/distdb for the system's",
@@ -264,7 +226,7 @@ mod tests {
     #[test]
     fn the_runtime_directory_is_given_or_root_s_or_the_session_s() {
         let dir = |given: Option<&str>, is_root, session: Option<&str>| {
-            runtime_dir_of(given.map(Into::into), is_root, session.map(Into::into)).ok()
+            discovery::runtime_dir(given.map(Into::into), is_root, session.map(Into::into))
         };
         assert_eq!(dir(Some("/a"), true, Some("/s")), Some("/a".into()));
         assert_eq!(dir(Some(""), true, Some("/s")), Some("/run/distdb".into()));

@@ -8,6 +8,7 @@ use common::backup::directory::Keep;
 use distdb_input::{duration, path};
 
 use crate::support::flags::RevisionOrTime;
+use crate::term::error::CliError;
 use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, ClapArgs)]
@@ -33,14 +34,17 @@ pub(crate) struct BackupArgs {
     pub(crate) freshness: FreshnessFlags,
 }
 
-/// Words that look like subcommands of `backup`, but are not. For example, `backup list` writes a
-/// backup to the file `list`. distdbctl warns if the file has one of these names.
+/// Words that look like subcommands of `backup`, but are not.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
-/// Whether `file` is a word such as `list` or `status`, which suggests that the user wanted
-/// information rather than a new backup.
-pub(crate) fn is_question(file: &Path) -> bool {
-    ["list", "ls", "status", "restore", "help"].iter().any(|verb| file.as_os_str() == *verb)
+/// Refuses a FILE such as `list` or `restore`, by which the user probably meant a subcommand.
+pub(super) fn refuse_verb(file: &Path) -> Result<(), CliError> {
+    let Some(verb) = BACKUP_VERBS.split(' ').find(|verb| file.as_os_str() == *verb) else {
+        return Ok(());
+    };
+    let help = if verb == "restore" { "help restore" } else { "backup -h" };
+    Err(CliError::usage(format!("backup has no command {verb}"))
+        .with_hint(format!("see distdbctl {help}; for a file of that name, write ./{verb}")))
 }
 
 /// Parses `--keep`. A number without a unit is refused: it would count as seconds, and backups
