@@ -1,20 +1,22 @@
 #!/usr/bin/env bats
-# What the releases offered is still there, and what they stored still opens. The recordings are in
-# tests/compat/releases; tests/compat/README.md describes them.
+# What the latest release offered is still there, and what any release stored still opens. The
+# recordings are in tests/compat/releases; tests/compat/README.md describes them.
 
 load common
 load agents
+load ../compat/client_files
 load ../compat/interface
 load ../compat/rollouts
+load ../compat/state_hashes
 load ../compat/version_5
 load ../compat/versions
 
 mode=raft
-releases=("$compat"/releases/*/)
+mapfile -t releases <"$compat/releases/commits"
 
 # Fails if a released item of the given kinds is not in the file `today`.
 still_offered() {
-    cat "${releases[@]/%/interface.txt}" | grep -E "$@" >released
+    grep -vxFf <(excused interface) "$recording/interface.txt" | grep -E "$@" >released
     if grep -vxFf today released >gone; then
         sed 's/^/released, but gone: /' gone
         return 1
@@ -25,8 +27,7 @@ COMMAND_LINE='^(command|switch|option|value) '
 RUNNING='^(metric|label|line|variable|exported|route|probe) '
 
 @test "the released commands, flags and their values are accepted" {
-    grep -hE "$COMMAND_LINE" "${releases[@]/%/interface.txt}" | sort -u |
-        "$compat/command-line.sh" accepted "$bin" >today
+    grep -E "$COMMAND_LINE" "$recording/interface.txt" | "$compat/command-line.sh" accepted "$bin" >today
     still_offered "$COMMAND_LINE"
 }
 
@@ -57,15 +58,24 @@ END
     still_offered "$RUNNING"
 }
 
-# Runs a function for each release, in a directory with its unpacked data, whose cluster version is
-# in $version.
+@test "each excuse has a known kind and a reason, and those for the interface name a released line" {
+    excuses_are_well_formed "$recording/excuses.txt"
+    excused interface >lines
+    refute grep -vxFf "$recording/interface.txt" lines
+    printf '# Why.\ntest a\ntest b\n\ntest c\n' >unexplained
+    printf '# Why.\ntests a\n' >mistyped
+    for file in unexplained mistyped; do refute excuses_are_well_formed $file; done
+}
+
+# Runs a function for each release, in a directory with its unpacked data. The commit is in $release,
+# and its cluster version in $version.
 for_each_release() {
     local release version
     for release in "${releases[@]}"; do
         echo "the data of $release"
-        mkdir "$dir/$(basename "$release")"
-        cd "$dir/$(basename "$release")" || return
-        tar --extract --gzip --no-same-owner --file "$release/data.tar.gz"
+        mkdir "$dir/$release"
+        cd "$dir/$release" || return
+        tar --extract --gzip --no-same-owner --file "$compat/releases/$release/data.tar.gz"
         # The first release has no such file.
         version=$(cat cluster.version 2>/dev/null || echo 1)
         "$1"
@@ -194,6 +204,39 @@ keeps_its_version_until_finalized() {
 
 @test "the released data directories open with the same content, and take writes" {
     for_each_release open_data_directories
+}
+
+has_recorded_hashes() {
+    state_hashes >hashes
+    [ -s hashes ]
+    diff "$compat/releases/$release/state-hashes.txt" hashes
+}
+
+@test "a member that is started alone replays its released log to the recorded state" {
+    for_each_release has_recorded_hashes
+}
+
+use_client_files() {
+    local it
+    reopen node1 --enable-faults
+    reopen node2 --enable-faults --join "$(address node1)"
+    for node in node1 node2; do wait_for $node members=2; done
+    restore other one-off.backup
+    for it in old new; do
+        # Each file still names its cluster.
+        expect 65 ctl --node other --session $it.session get $it/raft/name
+        expect 65 ctl --node other watch $it/watched --count 1 --cursor $it.cursor
+        cursor_goes_on node2 $it
+        session_goes_on node2 $it
+    done
+    for it in old new; do token_admits_member $it; done
+}
+
+@test "the released cursor files, session files and unused member tokens work" {
+    # The recordings before 0.7.0 have none.
+    mapfile -t releases < <(sed -n '/^1c38dbe5$/,$ p' "$compat/releases/commits")
+    [ ${#releases[@]} -gt 0 ]
+    for_each_release use_client_files
 }
 
 open_broadcast_directory() {

@@ -64,7 +64,7 @@ files() {
 }
 
 @test "the files of each release are removed, also man pages that this version lacks" {
-    for file in $(sed -n 's/^file //p' "$root"/tests/compat/releases/*/interface.txt | sort -u) \
+    for file in $(<"$root/tests/compat/releases/installed-files.txt") \
         /usr/local/share/man/man7/distdb-former.7; do
         mkdir -p "staged${file%/*}"
         echo '.TH DISTDB-FORMER 7 "" "distdb 0.2.0"' >"staged$file"

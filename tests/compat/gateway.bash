@@ -1,5 +1,5 @@
 # Starts a gateway, and lists what only a running one shows of its interface.
-# It needs common.bash, and a test's directory.
+# It needs common.bash, and a test's directory. The list of routes also needs latest.bash.
 # shellcheck shell=bash disable=SC2154
 
 # Starts the gateway in $bin beside a node, and sets $url.
@@ -36,7 +36,7 @@ gateway_routes() {
 
 # Those that were released, and all strings in the sources of a new release that could be one.
 routes_to_try() {
-    sed -n 's/^route //p' "$root"/tests/compat/releases/*/interface.txt
+    sed -n 's/^route //p' "$recording/interface.txt"
     [ -z "${RELEASE_TREE:-}" ] ||
         grep -rhoP '"\K[\w/.-]+(?=")' "$RELEASE_TREE/distdbd/gateway/src/server" |
         sed -nE 's|^/[a-z]+$|get &|p; t; s|^/.*\..*/.+|grpc &|p; t; s|^[a-z].*|json /v3/&\njson /v3beta/&|p'

@@ -5,6 +5,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 compat=$root/tests/compat
 built=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 cache=$built/compat
+# shellcheck source=tests/compat/latest.bash
+source "$compat/latest.bash"
 
 # Nothing here is measured or debugged: without optimization, it builds in a third of the time.
 CHEAP=(--config profile.dev.debug=0 --config profile.dev.incremental=false

@@ -4,6 +4,8 @@
 # shellcheck shell=bash disable=SC2154
 
 compat=$root/tests/compat
+# shellcheck source=tests/compat/latest.bash
+source "$compat/latest.bash"
 # shellcheck source=tests/compat/gateway.bash
 source "$compat/gateway.bash"
 # shellcheck source=tests/compat/dns.bash
@@ -102,7 +104,7 @@ END
 
 # The variables to try: those that were released, and those in the sources of a new release.
 variables_in() {
-    sed -n "s/^variable $1 //p" "$compat"/releases/*/interface.txt 2>/dev/null || true
+    sed -n "s/^variable $1 //p" "$recording/interface.txt"
     [ -z "${RELEASE_TREE:-}" ] || grep -rhoE 'DISTDB_[A-Z_]+' "$RELEASE_TREE/$1/src"
 }
 

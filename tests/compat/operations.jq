@@ -16,7 +16,7 @@ def quoted: scan("`([^`]+)`")[0];
 # Some fields are strings whose description begins with their values. Descriptions may be reworded,
 # so today's only has to mention these.
 def described_values: if env.IS_RECORDING then
-        capture("^ (Required\\. |In causal mode: )?(?<all>(`[^`]+`(, | or ))+`[^`]+`)").all
+        capture("^ (Required\\. )?(In causal mode: |What to read: )?(?<all>(`[^`]+`(, | or ))+`[^`]+`)").all
     else . end | quoted;
 
 def plain_type: gsub("\\*\\*\\w+\\*\\*"; "object") | sub("one of .*"; "string") | sub("(, `|; ).*"; "");

@@ -4,8 +4,10 @@
 
 load ../bats/common
 load ../bats/agents
+load client_files
 load interface
 load rollouts
+load state_hashes
 load version_5
 
 mode=raft
@@ -81,7 +83,7 @@ END
     fill_version_4 "$it"
     fill_version_5 "$it"
     fill_queue "$it"
-    ctl member invite --name "$it-node"
+    fill_client_files "$it"
 }
 
 fill_version_2() {
@@ -387,4 +389,9 @@ restored_questions() {
     done
     tar --create --sort=name --owner=0 --group=0 --numeric-owner --directory data . |
         gzip -9n >"$RECORD_TO/data.tar.gz"
+}
+
+@test "the state hashes" {
+    tar --extract --gzip --no-same-owner --file "$RECORD_TO/data.tar.gz"
+    state_hashes >"$RECORD_TO/state-hashes.txt"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Records a commit as the latest release: its interface and its stored data.
+# Records a commit as the latest release: its interface, its client's examples and its stored data.
 #   tests/compat/record.sh COMMIT
 set -euo pipefail
 
@@ -14,6 +14,13 @@ mkdir -p "$RECORD_TO"
 # The data names the user and the host that wrote it. In these namespaces, they are always the same.
 # shellcheck disable=SC2016  # It is the inner shell's $0.
 unshare --map-root-user --uts sh -c 'hostname recorder && exec bats "$0"' "$compat/record.bats"
-install -m 0644 -Dt "$compat/releases/$commit" "$RECORD_TO"/*
-grep -qx "$commit" "$compat/releases/commits" || echo "$commit" >>"$compat/releases/commits"
+"$compat/client.sh" pack "$RELEASE_TREE" >"$RECORD_TO/client.tar.gz"
+echo '# What later programs break of this release on purpose. See ../../README.md.' >"$RECORD_TO/excuses.txt"
+
+cd "$compat/releases"
+# Of the earlier releases, only the stored data and the names of the installed files are checked.
+rm -f ./*/{interface.txt,client.tar.gz,excuses.txt}
+install -m 0644 -Dt "$commit" "$RECORD_TO"/*
+sed -n 's/^file //p' "$commit/interface.txt" | LC_ALL=C sort -uo installed-files.txt - installed-files.txt
+grep -qx "$commit" commits || echo "$commit" >>commits
 echo "recorded tests/compat/releases/$commit" >&2
