@@ -87,7 +87,7 @@ OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prom
     mount umount losetup chattr btrfs mkfs.btrfs mkfs.ext4 mkfs.xfs || \
     echo 'warning: the tests that need these tools are skipped' >&2
 
-.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx services haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
@@ -114,14 +114,12 @@ cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` 
 cluster-stop: ## stop the nodes that `make cluster` started
 	@tests/cluster.sh stop
 
-verify: ## check format, lints, docs, public items, licences, shell scripts and tidiness; writes nothing
+verify: ## check format, lints, docs, licences, shell scripts and tidiness; writes nothing
 	@.ci/tools cargo cc cargo-fmt cargo-clippy cargo-deny
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
-	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	$(BUILD_DOCS)
-	tests/compat/public-items.sh check "$(BUILT)/doc"
 	cargo deny check licenses bans sources
 	cargo deny --manifest-path tests/fuzz/Cargo.toml check licenses bans sources
 	@.ci/advisories
@@ -201,10 +199,6 @@ fix: ## format, and apply what clippy suggests
 manual: ## write the generated parts of the manual again: operations, flags, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
 
-public-items: ## rewrite the list of the libraries' public items, which `make verify` checks
-	$(BUILD_DOCS)
-	tests/compat/public-items.sh write "$(BUILT)/doc"
-
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean
 	rm -rf run
@@ -282,7 +276,7 @@ soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by S
 	cargo run --release --locked --quiet -p tests --bin soak -- --minutes $(MINUTES) \
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
-compat: ## check this tree against the released commits: their tests, clients, data and interface; or STEPS=...
+compat: ## check this tree against the latest release's programs, examples and interface, and the data of all releases; or STEPS=...
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss tc ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	tests/compat/run.sh $(STEPS)

@@ -59,10 +59,9 @@ needs_loop_device() {
 
 needs_history() {
     local commit
-    while read -r commit; do
-        git cat-file -e "$commit^{commit}" 2>/dev/null ||
-            lacks "it needs the released commit $commit: use a git clone that is not shallow" || return
-    done <tests/compat/releases/commits
+    commit=$(tail -n 1 tests/compat/releases/commits)
+    git cat-file -e "$commit^{commit}" 2>/dev/null ||
+        lacks "it needs the released commit $commit: use a git clone that is not shallow"
 }
 
 needs_debian() {

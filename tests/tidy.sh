@@ -16,7 +16,7 @@ TOP='Cargo.lock|Cargo.toml|Makefile|README.md|common|distdbctl|distdbd|spec|test
 # Neither is in the repository.
 TOP_IGNORED='target|run'
 
-# Metaphors, and words that several types shared. Public items that a release has frozen keep them.
+# Metaphors, and words that several types shared. Only private types are checked.
 RETIRED_TYPES='Alarm|Answer|Appetite|Ask|Asked|Ballast|Card|Charge|Chores|Crowd|Deed|Doubt|Duty|Ending'
 RETIRED_TYPES+='|Fate|Gathering|Gift|Giver|Guess|Guesses|Habit|Harm|Heard|Keeper|Loss|Mistake|News'
 RETIRED_TYPES+='|Obstacle|Outlet|Outline|Parcel|Patience|Problem|Prospect|Pulse|Remark|Roster|Said'
@@ -24,7 +24,7 @@ RETIRED_TYPES+='|Seeker|Sighting|Teller|Thrift|Told|Touch|Trial|Visit|Voice|Way|
 RETIRED_FILES='ask|ballast|charge|chores|crowd|doubt|doubts|ending|gathering|guess|guesses|habits'
 RETIRED_FILES+='|handing|hold|holding|joining|knowledge|look|loss|news|obstacle|outlet|problem|prospect'
 RETIRED_FILES+='|pulse|seats|seeker|thrift|told|touch|trials|word'
-RELEASED_FILES='common/src/(broadcast/doubt|cluster/joining)\.rs'
+EXEMPT_FILES='common/src/(broadcast/doubt|cluster/joining)\.rs'
 
 offences=$(mktemp)
 trap 'rm -f "$offences"' EXIT
@@ -119,7 +119,7 @@ printing_past_output() {
 
 # Clippy's needless_for_each knows only a few iterators.
 effects_in_closures() {
-    sources -name '*.rs' -not -path 'tests/compat/releases/*' | xargs grep -nF '.for_each(' |
+    sources -name '*.rs' | xargs grep -nF '.for_each(' |
         cut -d: -f 1,2 | report ': write a for loop for an effect'
 }
 
@@ -130,7 +130,7 @@ retired_names() {
     sources -name '*.rs' |
         xargs grep -nE "^( *$private(struct|enum|trait)|${private}type) ($RETIRED_TYPES)\b" |
         cut -d: -f 1,2 | report "$advice"
-    sources -name '*.rs' | grep -E "/($RETIRED_FILES)(/|\.rs$)" | grep -vxE "$RELEASED_FILES" |
+    sources -name '*.rs' | grep -E "/($RETIRED_FILES)(/|\.rs$)" | grep -vxE "$EXEMPT_FILES" |
         report "$advice"
 }
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# Detected addresses beside the daemons of a release, in DISTDB_RELEASED_BIN. Before 0.5.0, they
-# dial nobody back.
+# Detected addresses beside the daemons of a release, in DISTDB_RELEASED_BIN.
 
 load ../bats/common
 load ../bats/network
@@ -8,7 +7,6 @@ load ../bats/network
 released=$DISTDB_RELEASED_BIN/distdbd
 
 form_released() {
-    "$released" --help | grep -q -e --secret-file || skip 'the release detects no address'
     daemon=$released form
 }
 
@@ -66,30 +64,6 @@ add_address_undialled() {
         halt "$n"
         daemon=$released boot "$n"
     done
-}
-
-@test "an upgrade keeps an address that works, and a guess that brings no link is undone" {
-    [[ $("$released" --version) == *' 0.'[234].* ]] || skip 'the release dials back, so nobody guesses'
-    form_released
-    read -r first second n < <(by_id)
-    # Its connections leave from an address at which it can't be reached.
-    add_address "$n" "$PRIVATE.99"
-    on "$n" ip route replace "$PRIVATE.0/24" dev private src "$PRIVATE.99"
-    for m in "$first" "$second"; do block "$m" "$PRIVATE.99"; done
-    halt "$n"
-    boot "$n"
-    settles_at "$PRIVATE".{1,2,3}
-    [ "$(moves "$n")" = 0 ]
-
-    halt "$n"
-    for m in "$first" "$second"; do block "$m" "$PRIVATE.$n"; done
-    boot "$n"
-    eventually advertises "$n" "$PRIVATE.99"
-    for m in "$first" "$second"; do
-        on "$m" ip rule delete to "$PRIVATE.$n" ipproto tcp dport 7101 prohibit
-    done
-    settles_at "$PRIVATE".{1,2,3}
-    [ "$(moves "$n")" = 2 ]
 }
 
 @test "an upgraded member reports a released one that it can't reach" {

@@ -15,8 +15,6 @@ released=$DISTDB_RELEASED_BIN
         for node in node1 node2 node3; do ctl --node $node put "$absent/$node" x; done
         ctl --node $absent fault heal
         for node in node1 node2 node3; do wait_for $node members=3; done
-        # Releases before 0.6.0 repair only on request.
-        for node in node1 node2 node3; do eventually ctl --node $node sync; done
         eventually have_one_state node1 node2 node3
     done
     closed=$(cat node*.log | grep -c 'peer disconnected' || true)

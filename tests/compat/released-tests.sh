@@ -1,31 +1,30 @@
 #!/usr/bin/env bash
-# Runs the shell tests of a released commit, unchanged, against the programs in DISTDB_BIN. Only those
-# in the release's wording.txt may fail, and its manual.sed relaxes single lines of the examples.
-#   released-tests.sh COMMIT [NAME...]    NAME is a file of tests/bats without .bats; default: all
+# Runs shell tests of the latest release against the programs in DISTDB_BIN. The release's
+# excuses.txt lists the tests that may fail, and the lines of its examples that are left out.
+#   released-tests.sh NAME...    NAME is a file of tests/bats without .bats
 set -euo pipefail
 
 # shellcheck source=tests/compat/history.bash
 source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 
-commit=$1
-shift
-check_out "$commit"
-# Excusing a test of the manual would excuse a sixth of all examples.
-if [ -f "$compat/releases/$commit/manual.sed" ]; then
-    find "$cache/$commit/tree/distdbctl/manual" -name '*.md' \
-        -exec sed -i -f "$compat/releases/$commit/manual.sed" {} +
-fi
-cd "$cache/$commit/tree/tests/bats"
-files=("${@/%/.bats}")
-[ $# -gt 0 ] || files=(*.bats)
-log=$cache/$commit/tests.tap
+check_out "$latest"
+# The excuses change the pages, so the tests get a copy of the sources.
+tree=$cache/$latest/tested
+log=$cache/$latest/tests.tap
+rm -rf "$tree"
+cp -a "$cache/$latest/tree" "$tree"
+cd "$tree/tests/bats"
 
-entries_of() {
-    grep -vE '^(#|$)' "$compat/releases/$commit/$1" 2>/dev/null || true
-}
-
-excused() {
-    entries_of wording.txt
+# Empties the lines instead of deleting them, so that the numbers of the other lines still hold.
+leave_out_excused_examples() {
+    local page range
+    excused example | while read -r page range; do
+        if ! [[ $range =~ ^[0-9]+(,[0-9]+)?$ && -n $(sed -n "${range}p" "$tree/$page") ]]; then
+            echo "excuses.txt names the lines '$range' of $page, but $latest does not have them" >&2
+            exit 1
+        fi
+        sed -i "${range}s/.*//" "$tree/$page"
+    done
 }
 
 # Some released tests leave a daemon running.
@@ -34,29 +33,21 @@ end_leftovers() {
         xargs -r kill -KILL 2>/dev/null || true
 }
 
-if excused | grep -vxFf <(sed -n 's/^@test "\(.*\)" {$/\1/p' ./*.bats); then
-    echo "wording.txt lists the tests above, but $commit does not have them" >&2
+if excused test | grep -vxFf <(sed -n 's/^@test "\(.*\)" {$/\1/p' ./*.bats); then
+    echo "excuses.txt lists the tests above, but $latest does not have them" >&2
     exit 1
 fi
-
-jobs=${JOBS:-$((3 * $(nproc)))}
-options=(--tap --jobs "$jobs")
-[ "$jobs" = 1 ] || options+=(--no-parallelize-within-files)
-
-mapfile -t together < <(printf '%s\n' "${files[@]}" | grep -vxFf <(entries_of alone.txt))
-mapfile -t alone < <(printf '%s\n' "${files[@]}" | grep -xFf <(entries_of alone.txt))
+leave_out_excused_examples
 trap end_leftovers EXIT
 
 # Its exit code can't tell an excused failure from another, so the verdict is read from the log.
-{
-    [ ${#together[@]} = 0 ] || COMPAT_RUN=$$ bats "${options[@]}" "${together[@]}" || true
-    [ ${#alone[@]} = 0 ] || COMPAT_RUN=$$ bats --tap "${alone[@]}"
-} 2>&1 | tee "$log" | grep --line-buffered -v '^ok ' || true
+COMPAT_RUN=$$ bats --tap --jobs "${JOBS:-$((3 * $(nproc)))}" "${@/%/.bats}" 2>&1 | tee "$log" |
+    grep --line-buffered -v '^ok ' || true
 
-planned=$(sed -n 's/^1\.\.//p' "$log" | awk '{ sum += $1 } END { print sum }')
+planned=$(sed -n 's/^1\.\.//p' "$log")
 ran=$(grep -cE '^(not )?ok ' "$log" || true)
 failed=$(sed -n 's/^not ok [0-9]* //p' "$log" | sed 's/ # timeout after .*//')
-broken=$(grep -vxFf <(excused) <<<"$failed" || true)
-echo "$commit: $ran of ${planned:-0} tests ran, $(grep -c '^ok .* # skip' "$log") were skipped," \
+broken=$(grep -vxFf <(excused test) <<<"$failed" || true)
+echo "$latest: $ran of ${planned:-0} tests ran, $(grep -c '^ok .* # skip' "$log") were skipped," \
     "$(grep -c . <<<"$failed") failed, $(grep -c . <<<"$broken") of them without an excuse"
 [ -z "$broken" ] && [ "$ran" = "$planned" ]

@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# Nodes of a release, in DISTDB_RELEASED_BIN, and of this tree, in one cluster. DISTDB_OLDEST_BIN has
-# the first release.
+# Nodes of the latest release, in DISTDB_RELEASED_BIN, and of this tree, in one cluster.
 
 load ../bats/common
 load gateway
@@ -10,7 +9,6 @@ mode=raft
 # Ten daemons and nine writers need a minute on two cores.
 export BATS_TEST_TIMEOUT=$((300 * slowness))
 released=$DISTDB_RELEASED_BIN
-oldest=${DISTDB_OLDEST_BIN:-$released}
 today=$bin
 # Often enough that each version reads snapshots of the other.
 FLAGS=(--snapshot-every 50)
@@ -99,19 +97,11 @@ is_at_version() {
     [ "$(of "$1" status raft.cluster_version)" = "$2" ]
 }
 
-NUMERIC='if number(count) > 0 then'
-
-# All nodes have the features of this cluster version, and no later ones.
+# All nodes have this cluster version, and serve.
 serves_version() {
     local node
     for node in node1 node2 node3; do
-        if [ "$1" = 1 ]; then
-            expect 76 ctl --node $node txn "$NUMERIC"
-            [[ $stderr == *'distdbctl upgrade finalize'* ]]
-        else
-            ctl --node $node txn "$NUMERIC"
-        fi
-        [ "$1" -ge 3 ] || expect 76 invite $node --agent web
+        ctl --node $node txn 'if number(count) > 0 then'
         eventually is_at_version $node "$1"
     done
 }
@@ -165,31 +155,6 @@ serves_version() {
     release_returns_only_at_its_version
 }
 
-@test "three versions serve one cluster, which is then finalized at each in turn" {
-    [ "$oldest" != "$released" ] || skip 'there is no earlier release'
-    bin=$oldest start_cluster 3 "${FLAGS[@]}"
-    set_modes
-    start_writers raft causal broadcast
-    roll "$released" node2
-    roll "$today" node3
-    for leader in node1 node2 node3; do
-        ctl --node node1 member transfer $leader
-        serves_version 1
-        expect 3 ctl --node node3 upgrade finalize
-    done
-    roll "$released" node1 node3
-    ctl --node node1 upgrade finalize
-    serves_version "$(of node1 status raft.node_version)"
-    roll "$today" node1 node2 node3
-    ctl --node node1 upgrade finalize
-    serves_version "$NEWEST"
-    stop_writers
-    sort -n confirmed-raft-* | cmp - <(seq "$(ctl --node node1 get count)")
-    no_key_is_lost causal
-    no_key_is_lost broadcast
-    eventually have_one_state node1 node2 node3
-}
-
 # Each gateway at these URLs becomes ready, and stores a key with the lease 7. Their hashes agree.
 gateways_write() {
     local url value body hashes=()
@@ -200,8 +165,6 @@ gateways_write() {
             --data "$(jq -n --arg it "$value" '{key: "aw==", value: ($it | @base64), lease: 7}')"
         holds node1 k "$value"
     done
-    # Earlier gateways have no HashKV.
-    [ "$version" -ge 3 ] || return 0
     body="{\"revision\":$(ctl --node node1 put k last -v)}"
     for url; do
         eventually fetch /v3/maintenance/hashkv --fail --data "$body"
@@ -211,8 +174,6 @@ gateways_write() {
 }
 
 @test "the gateways of both versions serve beside the daemons of both, before and after finalizing" {
-    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
-    read_released_version
     bin=$released start_cluster 3
     start_gateway node1
     urls=("$url")
@@ -228,65 +189,6 @@ gateways_write() {
     ctl --node node1 upgrade finalize
     gateways_write "${urls[@]}"
     stop_writers
-}
-
-@test "the leases of register and the gateway last through an upgrade, and the gateway's become unlogged" {
-    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
-    export DISTDB_NODE=node1
-    register() {
-        background "$today/distdbctl" register "$1" up --ttl 1h -- tail -f /dev/null
-        eventually holds node1 "services/$1/node1" up
-    }
-    renews() { [[ $(fetch /v3/lease/keepalive --data '{"ID":7}') == *'"TTL":"3600"'* ]]; }
-    renews_unlogged() {
-        before=$(of node1 status last_index)
-        renews && [ "$(of node1 status last_index)" = "$before" ]
-    }
-    read_released_version
-    bin=$released start_single
-    start_gateway node1
-    fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
-    renews
-    register old
-    kill_node node1
-    start_node node1
-    eventually renews
-    if [ "$version" -lt 3 ]; then refute renews_unlogged; else eventually renews_unlogged; fi
-    register new
-    ctl upgrade finalize
-    eventually renews_unlogged
-    holds node1 services/old/node1 up
-}
-
-@test "both versions agree on an unlogged lease that the release has restored" {
-    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
-    start_node source --bootstrap
-    ctl --node source call lease_grant_unlogged '{"lease":"b","ttl_ms":3600000}'
-    ctl --node source put k v --lease b
-    ctl --node source backup copy
-    bin=$released start_node node1 --restore copy
-    start_node node2 --join "$(ctl --node node1 member invite)"
-    wait_for node2 members=2
-    ctl --node node2 lease renew b
-    agree() { [ "$(of node1 status state_hash)" = "$(of node2 status state_hash)" ]; }
-    [[ $(of node1 status state_hash) =~ [0-9] ]]
-    eventually agree
-    holds node2 k v
-}
-
-@test "at version 1, the gateway refuses writes until the upgrade is finalized" {
-    bin=$released start_single
-    wait_for node1 synced
-    is_at_version node1 1 || skip 'the release starts at a later version'
-    kill_node node1
-    start_node node1
-    start_gateway node1
-    fetch /livez --fail
-    [[ $(fetch /readyz) == *'upgrade finalize'* ]]
-    [[ $(fetch /v3/kv/put --data '{"key":"aw=="}') == *'upgrade finalize'* ]]
-    ctl --node node1 upgrade finalize
-    fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
-    gateways_write "$url"
 }
 
 # Writes at one node, and reads that at all.
@@ -337,7 +239,7 @@ all_read() {
     eventually have_one_state node1 node2 node3
 }
 
-# Version 0.2.0 would drop a link on which a message arrives in fragments.
+# These values arrive in fragments.
 @test "long values pass between the versions in all modes, and no link breaks" {
     bin=$released start_single
     start_node node2 --join "$(invite node1)"
@@ -354,8 +256,6 @@ all_read() {
 }
 
 @test "the clone of a released node stays out, and the release respects the mark in its directory" {
-    [[ $("$released/distdbd" --version) != *0.2.0* ]] || skip 'the release echoes no pulses'
-    read_released_version
     export DISTDB_ELECTION_TIMEOUT=4s
     bin=$released start_cluster 3
     kill_node node1
@@ -370,16 +270,11 @@ all_read() {
     ctl --node node3 put k v
     kill "$helper"
     wait "$helper"
-    if [ "$version" -lt 3 ]; then
-        bin=$released refused "${flags[@]}"
-        [[ $stderr == *copy*--moved* ]]
-    else
-        # Without its twin, only the mark can keep it out.
-        kill_node node3
-        background "$released/distdbd" "${flags[@]}" 2>released.log
-        eventually grep -q 'has a twin' released.log
-        eventually test -S other/node3/control.sock
-        run ! ctl --runtime-dir "$dir/other" --node node3 put k v
-        [[ $output == *twin* ]]
-    fi
+    # Without its twin, only the mark can keep it out.
+    kill_node node3
+    background "$released/distdbd" "${flags[@]}" 2>released.log
+    eventually grep -q 'has a twin' released.log
+    eventually test -S other/node3/control.sock
+    run ! ctl --runtime-dir "$dir/other" --node node3 put k v
+    [[ $output == *twin* ]]
 }

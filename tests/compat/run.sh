@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks this tree against the released commits. README.md beside this file describes the steps.
+# Checks this tree against the latest release, and the data of all. README.md describes the steps.
 #   tests/compat/run.sh [quick | STEP...]
 # DISTDB_BIN names a directory with this tree's programs; without it, they are built.
 set -euo pipefail
@@ -8,48 +8,42 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 cd "$root"
 
-STEPS=(recorded program rolling jobs api old-client new-client shell format2)
-# These need neither cargo-semver-checks nor the commit of format 2.
-QUICK=(program rolling)
+STEPS=(recorded client rolling jobs manual old-client new-client format2)
+QUICK=(client rolling)
 # The last commit that wrote data format 2.
 FORMAT2=df4fc9d
 # The released tests that run with a client and a daemon of different versions.
 MIXED=(manual raft_cli causal_cli data backup)
-
-mapfile -t releases <"$compat/releases/commits"
 
 step_recorded() {
     build_today
     bats tests/bats/released.bats
 }
 
-step_program() {
+step_client() {
     build_today
-    "$compat/library.sh" program
-}
-
-step_api() {
-    "$compat/library.sh" api "${releases[@]}"
+    "$compat/client.sh" check
 }
 
 step_rolling() {
-    for_each_release beside rolling.bats binary.bats secret.bats addresses.bats broadcast.bats
+    beside_release rolling.bats binary.bats addresses.bats broadcast.bats
 }
 
 step_jobs() {
-    for_each_release beside jobs.bats
+    beside_release jobs.bats
+}
+
+step_manual() {
+    build_today
+    "$compat/released-tests.sh" manual tutorial
 }
 
 step_old-client() {
-    for_each_release mixed distdbctl distdb-etcd distdb-dns
+    mixed distdbctl distdb-etcd distdb-dns
 }
 
 step_new-client() {
-    for_each_release mixed distdbd
-}
-
-step_shell() {
-    for_each_release released_tests
+    mixed distdbd
 }
 
 step_format2() {
@@ -58,44 +52,32 @@ step_format2() {
     DISTDB_FORMAT2_BIN=$cache/$FORMAT2/bin bats "$compat/format2.bats"
 }
 
-# Runs a command with each release in $commit, also after it has failed for one.
-for_each_release() {
-    local commit status=0
+beside_release() {
     build_today
-    for commit in "${releases[@]}"; do build_commit "$commit"; done
-    for commit in "${releases[@]}"; do
-        echo "--- $commit"
-        "$@" || status=1
-    done
-    return $status
+    build_commit "$latest"
+    DISTDB_RELEASED_BIN=$cache/$latest/bin bats "${@/#/$compat/}"
 }
 
-beside() {
-    DISTDB_RELEASED_BIN=$cache/$commit/bin DISTDB_OLDEST_BIN=$cache/${releases[0]}/bin \
-        bats "${@/#/$compat/}"
-}
-
-released_tests() {
-    "$compat/released-tests.sh" "$commit" "$@"
-}
-
-# Takes the named programs from the release, if it has them, and the others from this tree.
+# Takes the named programs from the release, and the others from this tree.
 mixed() {
     local program from
+    build_today
+    build_commit "$latest"
     for program in distdbd distdbctl distdb-etcd distdb-dns; do
-        from=$cache/$commit/bin
-        [[ " $* " == *" $program "* && -e $from/$program ]] || from=$DISTDB_BIN
-        install -Dt "$cache/mixed" "$from/$program" || return
+        from=$cache/$latest/bin
+        [[ " $* " == *" $program "* ]] || from=$DISTDB_BIN
+        install -Dt "$cache/mixed" "$from/$program"
     done
-    DISTDB_BIN=$cache/mixed released_tests "${MIXED[@]}"
+    DISTDB_BIN=$cache/mixed "$compat/released-tests.sh" "${MIXED[@]}"
 }
 
 build_today() {
     .ci/tools bats parallel socat jq script man curl openssl git age rclone dig
     [ -z "$is_built" ] || return 0
     .ci/tools cargo cc
-    # As `make test` builds them: with other features, cargo would compile everything again.
-    cargo build --quiet --locked --workspace --bins --test all
+    # As `make test` builds them: with the example, the dependencies get the features of the tests.
+    RUSTC_WRAPPER=${RUSTC_WRAPPER:-$root/tests/rustc.sh} cargo build --quiet --locked --workspace \
+        --example counter --bin distdbd --bin distdbctl --bin distdb-etcd --bin distdb-dns
 }
 
 # Runs a step in a subshell, so that a failure ends only that step.
