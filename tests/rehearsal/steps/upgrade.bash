@@ -4,9 +4,6 @@
 operate 1 'distdbctl backup before-upgrade.backup'
 for n in "${running[@]}"; do
     step "machine $n installs distdb $(dpkg-deb --field shared/new.deb Version)"
-    # A leader of 0.3.0 may stop without answering the writes that were forwarded to it.
-    eventually has_leader
-    [ "$n" != "$leader" ] || in_rush operate "$n" "distdbctl member transfer node$follower"
     in_rush operate "$n" 'apt-get install -y /srv/new.deb'
     await_healthy "$n"
     for unit in distdbd distdb-etcd; do
