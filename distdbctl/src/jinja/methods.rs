@@ -4,7 +4,7 @@ use minijinja::value::Rest;
 use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback as library;
 
-use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
+use crate::jinja::arguments::{JinjaCallArgument, bind, check_count, invalid, only};
 use crate::jinja::filters::{lists, markup};
 use crate::jinja::{prefix_map, python, range, string_format};
 
@@ -193,7 +193,7 @@ fn call_string_method(
         "split" | "rsplit" => split(all, name == "rsplit")?,
         "splitlines" => {
             let [keepends] = bind(arguments, "keepends")?;
-            Value::from_iter(python::lines(text, keepends.flag_or(false)))
+            Value::from_iter(python::lines(text, keepends.flag_or(false))?)
         }
         "title" => {
             only(all)?;
@@ -236,13 +236,14 @@ pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, E
         |text: &str| if is_from_right { text.chars().rev().collect() } else { text.to_owned() };
     let text: String = reverse_if_from_right(value.string()?);
     let most = limit(&most)?;
-    let mut parts: Vec<_> = match mark.optional() {
-        Some(_) => text
-            .splitn(most.saturating_add(1), &reverse_if_from_right(separator(&mark)?))
-            .map(reverse_if_from_right)
-            .collect(),
-        None => python::words(&text, most).into_iter().map(reverse_if_from_right).collect(),
+    let parts = if mark.optional().is_some() {
+        let mark: String = reverse_if_from_right(separator(&mark)?);
+        check_count(text.matches(&mark).take(most).count())?;
+        text.splitn(most.saturating_add(1), &mark).collect()
+    } else {
+        python::words(&text, most)?
     };
+    let mut parts = Vec::from_iter(parts.into_iter().map(reverse_if_from_right));
     if is_from_right {
         parts.reverse();
     }

@@ -3,9 +3,10 @@
 
 use std::cmp::Ordering;
 
+use minijinja::value::ValueKind;
 use minijinja::{Environment, Error, State, Value};
 
-use crate::jinja::arguments::{check_length, invalid};
+use crate::jinja::arguments::{check_count, check_length, invalid};
 use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
 use crate::jinja::{methods, prefix_map, range, truth};
@@ -188,7 +189,15 @@ fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Val
     // If an operand is marked as safe for HTML, the sum must be too. So return an extra copy of
     // that operand, from which the filter `LIKE` takes the mark after the addition.
     let markup = [&left, &right].into_iter().find(|operand| operand.is_safe()).cloned();
-    Ok(vec![right, left, markup.into()])
+    if left.as_object().is_some() {
+        check_count(left.len().unwrap_or(0) + right.len().unwrap_or(0))?;
+    }
+    // A lazy sum refers to its operands, so sums of empty sums could grow without having any items.
+    let plain = |operand: Value| {
+        let is_empty_sum = operand.kind() == ValueKind::Iterable && operand.len() == Some(0);
+        if is_empty_sum { Vec::<Value>::new().into() } else { operand }
+    };
+    Ok(vec![plain(right), plain(left), markup.into()])
 }
 
 /// Checks a template's `left * right` at run time. Like Python, it refuses to multiply a string or
@@ -201,6 +210,13 @@ fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
         && both.iter().any(|operand| operand.len().is_some())
     {
         return Err(invalid("a string or a list is repeated only by an integer; divide with //"));
+    }
+    let times = both.iter().find_map(Value::as_usize).unwrap_or(0);
+    for operand in &both {
+        match operand.as_str() {
+            Some(text) => check_length(text.len().saturating_mul(times))?,
+            None => check_count(operand.len().unwrap_or(0).saturating_mul(times))?,
+        }
     }
     Ok(both)
 }

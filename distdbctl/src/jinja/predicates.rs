@@ -16,6 +16,7 @@ const TESTS: &[NamedJinjaTest] = &[
     ("all", |arguments| Ok(!truths(arguments)?.contains(&false))),
     ("any", |arguments| Ok(truths(arguments)?.contains(&true))),
     ("divisibleby", is_divisible),
+    ("endingwith", |arguments| texts(arguments).map(|(text, end)| text.ends_with(&end))),
     ("even", |arguments| Ok(!modulo(only(arguments)?.value()?, &2.into())?.is_true())),
     ("falsy", |arguments| Ok(!truth::is_true(only(arguments)?.value()?)?)),
     ("lower", |arguments| Ok(minijinja::tests::is_lower(&only(arguments)?.text()?.into()))),
@@ -23,6 +24,7 @@ const TESTS: &[NamedJinjaTest] = &[
     ("odd", |arguments| Ok(modulo(only(arguments)?.value()?, &2.into())? == Value::from(1))),
     ("regex", |arguments| Ok(regex::position(arguments)?.is_some())),
     ("search", |arguments| Ok(regex::position(arguments)?.is_some())),
+    ("startingwith", |arguments| texts(arguments).map(|(text, start)| text.starts_with(&start))),
     ("subset", |arguments| bind(arguments, "a b").and_then(|[part, all]| is_subset(&part, &all))),
     ("superset", |arguments| bind(arguments, "a b").and_then(|[all, part]| is_subset(&part, &all))),
     ("truthy", |arguments| truth::is_true(only(arguments)?.value()?)),
@@ -49,6 +51,11 @@ pub(super) fn add(to: &mut Environment<'_>) {
 
 fn is_same(value: &Value, other: &Value) -> bool {
     minijinja::tests::is_sameas(value, other) || truth::stands_for(value, other)
+}
+
+fn texts(arguments: &[Value]) -> Result<(String, String), Error> {
+    let [value, other] = bind(arguments, "value other")?;
+    Ok((value.text()?, other.text()?))
 }
 
 fn truths(arguments: &[Value]) -> Result<Vec<bool>, Error> {

@@ -6,7 +6,7 @@ use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, State, Value};
 
 use crate::formats::tree::DEPTH_MAX;
-use crate::jinja::arguments::invalid;
+use crate::jinja::arguments::{check_count, invalid};
 use crate::jinja::range::is_range;
 
 /// Returns a template's `value`, or fails if it or any part of it is undefined. As an exception,
@@ -89,6 +89,7 @@ pub(super) fn as_float(value: &Value) -> Option<f64> {
 }
 
 pub(super) fn items(value: &Value) -> Result<Vec<Value>, Error> {
+    check_count(value.len().unwrap_or(0))?;
     iterable(value)?.try_iter()?.checked().collect()
 }
 
@@ -223,20 +224,21 @@ pub(super) fn is_space(character: char) -> bool {
 
 /// Splits `text` at white space at most `most_cuts` times, like Python's `split` without a
 /// separator.
-pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
+pub(super) fn words(text: &str, most_cuts: usize) -> Result<Vec<&str>, Error> {
     let mut words = Vec::new();
     let mut rest = text.trim_start_matches(is_space);
     while !rest.is_empty() {
         let cut = rest.split_once(is_space).filter(|_| words.len() < most_cuts);
         let (word, after) = cut.unwrap_or((rest, ""));
         words.push(word);
+        check_count(words.len())?;
         rest = after.trim_start_matches(is_space);
     }
-    words
+    Ok(words)
 }
 
 /// Splits `text` into lines as Python's `splitlines` does.
-pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
+pub(super) fn lines(text: &str, keeps_ends: bool) -> Result<Vec<&str>, Error> {
     let is_break =
         |next| matches!(next, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
     let mut lines = Vec::new();
@@ -245,7 +247,8 @@ pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
         let (at, found) = rest.match_indices(is_break).next().unwrap_or((rest.len(), ""));
         let end = at + if rest[at..].starts_with("\r\n") { 2 } else { found.len() };
         lines.push(&rest[..if keeps_ends { end } else { at }]);
+        check_count(lines.len())?;
         rest = &rest[end..];
     }
-    lines
+    Ok(lines)
 }

@@ -39,6 +39,11 @@ impl<'a> OriginalCode<'a> {
         index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
     }
 
+    /// Whether the last operand of the instruction `at` is a literal, and so not a list.
+    pub(super) fn has_literal_operand(&self, at: u32) -> bool {
+        matches!(self.operand(at), Some(LoadConst(_)))
+    }
+
     /// Whether the condition at `at` surely tests a boolean, such as the result of a comparison.
     pub(super) fn has_boolean_operand(&self, at: u32) -> bool {
         use Instruction::{Eq, Gt, Gte, In, Lt, Lte, Ne};

@@ -113,7 +113,7 @@ fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
     let end = code.add(Instruction::Jump(u32::MAX));
     // Find out whether the template uses any filter that marks text as safe for HTML. In Jinja2,
     // `safe_text + other` silently escapes `other`, so each `+` then needs a run-time check. Other
-    // templates skip that check, because it counts against their limit on evaluation steps.
+    // templates skip that check if they add a literal, because it counts against their steps.
     let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
     let has_markup = literals
         .arguments
@@ -134,7 +134,7 @@ fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
             Instruction::In => filter(IN),
             Instruction::StringConcat => filter(CONCAT),
             Instruction::Rem => filter(REMAINDER),
-            Instruction::Add if !has_markup => continue,
+            Instruction::Add if !has_markup && original.has_literal_operand(at) => continue,
             _ => match with_checks(&original, at) {
                 steps if steps.len() > 1 => detour(code, at, steps),
                 _ => continue,

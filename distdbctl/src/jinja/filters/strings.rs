@@ -113,7 +113,7 @@ fn indent(arguments: &[Value]) -> Result<Value, Error> {
         .map(str::to_owned)
         .or_else(|_| width.size_or(4).map(|spaces| " ".repeat(spaces)))?;
     let text = format!("{}\n", value.string()?);
-    let lines = python::lines(&text, false);
+    let lines = python::lines(&text, false)?;
     check_length(lines.len().saturating_mul(margin.len()))?;
     let lines = lines.iter().enumerate().map(|(at, line)| {
         let is_indented =

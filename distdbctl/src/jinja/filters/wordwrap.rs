@@ -23,7 +23,7 @@ pub(crate) fn wordwrap(arguments: &[Value]) -> Result<Value, Error> {
         return Err(hyphens.expected("true or false"));
     }
     let newline = if newline.optional().is_some() { newline.string()? } else { "\n" };
-    let paragraphs = python::lines(value.string()?, false);
+    let paragraphs = python::lines(value.string()?, false)?;
     let text =
         Vec::from_iter(paragraphs.into_iter().map(|paragraph| layout.wrap(paragraph))).join("\n");
     check_length(text.matches('\n').count().saturating_mul(newline.len()))?;
