@@ -158,7 +158,33 @@ list_of() {
     [ "$(list_of yaml 'l: [no, 010, .inf, _1, 1.2.3, 0x, 1.x]')" = '["no","010",".inf","_1","1.2.3","0x","1.x"]' ]
     [ "$(list_of yaml 'l: [0_x1f, 0_b1, 2_e4, 1e_5]')" = '["0_x1f","0_b1","2_e4","1e_5"]' ]
     [ "$(list_of toml 'l = [1_000, 0xf_f, 0o17, 0b11, +1_0.5e1_0, inf]')" = '[1000,255,15,3,10.5e10,"inf"]' ]
-    [ "$(list_of toml 'l = 1_000')$(list_of yaml 'l: ~')" = '1_000~' ]
+    [ "$(list_of toml 'l = 1_000')$(list_of yaml 'l: ~')" = 1_000 ]
+}
+
+@test "null is an empty value, unless it is in quotes" {
+    for null in '' '~' null Null NULL; do
+        [ -z "$(list_of yaml "l: $null")" ]
+        [ "$(list_of yaml "l: '$null'")" = "$null" ]
+    done
+    [ -z "$(list_of json '{"l": null}')" ]
+}
+
+@test "a file that sops has encrypted is refused" {
+    is_refused f.yaml 'a: ENC[x]\nsops:\n  mac: ENC[y]\n' 'encrypted with sops'
+    is_refused f.json '{"a": "ENC[x]", "sops": {"mac": "ENC[y]"}}' 'encrypted with sops'
+    is_refused f.env 'A=ENC[x]\nsops_mac=ENC[y]\n' 'encrypted with sops'
+    [ "$(list_of yaml 'sops: {version: 3}\nl: 1')" = 1 ]
+}
+
+@test "the variables of a .env file come from the file, and what export writes reads back" {
+    P=other is_refused f.env 'l=${P}' 'single quotes'
+    [ "$(P=other list_of env 'P=tiger\nl=db://app:${P}@db1')" = db://app:tiger@db1 ]
+    for value in '$P ${P} $$ $(id)' "it's \$P \${P} \$\$" 'a\nb\$P' '$2y$10$A\' $'a\nsops_mac=1'; do
+        ctl put p/l "$value"
+        ctl export p/ --format env >f.env
+        expect 0 ctl apply f.env p/
+        [ -z "$output" ]
+    done
 }
 
 @test "YAML may continue brackets and quotes at any indentation" {
@@ -205,10 +231,15 @@ END
     printf '%s\n' 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' >shop.properties
     expect 2 ctl apply shop.properties --prefix p/
     [[ $stderr == *'Java properties'* && $stderr != *env* ]]
-    for command in 'apply --from env' 'import --from env --on-conflict skip' 'import --on-conflict skip'; do
-        # shellcheck disable=SC2086  # They are several words.
-        expect 0 ctl $command shop.properties --prefix p/
-        [[ $stderr == *'Java reads it differently'* ]]
+    for line in 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' 'city=K\u00f6ln' 'a="b"' 'b=${port}'; do
+        printf '%s\n' port=80 "$line" >shop.properties
+        for command in 'apply --from env'; do
+            # shellcheck disable=SC2086  # They are several words.
+            expect 65 ctl $command shop.properties --prefix p/
+            [[ $stderr == *'line 2: '*'Java properties'* && -z $(ctl list p/) ]]
+        done
     done
-    [ "$(ctl get p/slogan)" = 'We are' ]
+    printf '%s\r\n' '# shop' 'db.port = 5432' >shop.properties
+    expect 0 ctl import shop.properties --prefix p/
+    [[ $(ctl get p/db.port) == 5432 ]]
 }

@@ -34,6 +34,12 @@ repeated() {
     for use in 'a == b' 'a != b != 1' 'a in [b]' '[a] | select("eq", b)' '{a: 1}' '{1: 1, 2: 2}[a]'; do
         is_refused steps render --jinja <(echo "$doubled{{ $use }}") - --once
     done
+    for twice in 'a + a' 'a * 2'; do
+        echo "{% set a = [1] %}$(repeated 60 "{% set a = $twice %}"){{ a == a + [] }}" >template
+        is_refused 'limited to 1000000 items' render --jinja template - --once
+    done
+    echo "{% set a = [] %}$(repeated 60 '{% set a = a + a %}'){{ a }}" >template
+    [ "$(ctl render --jinja template - --once)" = '[]' ]
     nested='{% set ns = namespace(a=1) %}{% for i in range(99999) %}{% set ns.a = [ns.a] %}{% endfor %}'
     is_refused 'nested too deeply' render --jinja <(echo "$nested") - --once
 }
@@ -55,4 +61,25 @@ repeated() {
         is_refused 'more than 1000 operators' render --jinja "$template" - --once
     done
     is_refused tokens render --jinja <(repeated 200000 '{{ 1 }}') - --once
+}
+
+@test "a file of very many tiny parts is refused" {
+    items=$(repeated 8000000 1,)
+    printf '{"a": [%s1]}' "$items" >list.json
+    printf 'a: [[%s1]]' "$items" >nested.yaml
+    printf 'a = [%s1]' "$items" >list.toml
+    { echo a: && yes -- - | head -n 8000000; } >block.yaml
+    for file in list.json nested.yaml list.toml block.yaml; do
+        is_refused 'names and values' apply $file app/
+    done
+    seq -f K%.0f=1 1000001 >many.env
+    is_refused 'more than 1000000 names' import many.env
+}
+
+@test "names and variables can't multiply a file's size" {
+    { echo A=12345678 && yes 'A=$A$A' | head -n 60; } >doubled.env
+    is_refused 'limit of 16 MiB' import doubled.env
+    is_refused 'limit of 16 MiB' apply doubled.env app/
+    { echo "$(repeated 1000 a):" && seq -f ' %.0f: 1' 40000; } >long.yaml
+    is_refused 'keys are larger' apply long.yaml app/
 }

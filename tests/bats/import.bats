@@ -33,8 +33,9 @@ etcd=$BATS_TEST_DIRNAME/etcd
     [[ $stderr == *'left out 1 key'* && $(ctl list --count) = 1 ]]
     expect 65 ctl import "$etcd/limit.json" --from etcd
     [[ $stderr == *'etcd has more keys'*--partial* ]]
-    expect 0 ctl import "$etcd/keys-only.json" --prefix copy
-    [[ $stderr == *--keys-only* ]]
+    expect 65 ctl import "$etcd/keys-only.json" --prefix copy
+    [[ $stderr == *--keys-only*--partial* && -z $(ctl list copy/) ]]
+    ctl import "$etcd/keys-only.json" --prefix copy --partial
 }
 
 @test "Consul's export, .env files and flat objects go below a prefix" {
@@ -46,8 +47,10 @@ etcd=$BATS_TEST_DIRNAME/etcd
         [ -z "$stderr" ]
     done
     printf 'app/%s\t%s\n' MOTD 'good day' PORT 5432 db/host db1 ratio 1.10 | cmp - <(ctl list)
-    expect 0 ctl import settings --prefix app
-    [[ $stderr == *'no slash'*appPORT* ]]
+    expect 65 ctl import settings --prefix app
+    [[ $stderr == *appPORT*"--prefix 'app/'"* && -z $(ctl list appP) ]]
+    expect 65 ctl import <(echo /a=1) --prefix app/
+    [[ $stderr == *app//a*"--prefix 'app'"* ]]
     expect 65 ctl import settings --from consul
     expect 65 ctl import <(ctl list)
     [[ $stderr == *'list -o json'* ]]
@@ -57,8 +60,10 @@ etcd=$BATS_TEST_DIRNAME/etcd
     start_single
     expect 0 ctl import /dev/null
     [[ $stderr == *'input is empty'* ]]
-    expect 0 ctl import <<<'{"key":"k","value":1,"ttl":"30s"}'
+    expect 65 ctl import <<<'{"key":"k","value":1,"ttl":"30s"}'
     [[ $stderr == *'`ttl`'*ttl_ms* ]]
+    expect 0 ctl import <<<'{"key":"k","value":1,"note":"x"}'
+    [[ $stderr == *'`note`'* ]]
     ctl list -o json >listed
     expect 0 ctl import listed --on-conflict overwrite
     [ -z "$stderr" ]

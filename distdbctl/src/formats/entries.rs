@@ -1,6 +1,6 @@
 //! The keys and values that `import` has parsed from any format, validated and ready to be stored.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use common::key::{Key, KeyError};
 use common::modes::Mode;
@@ -9,6 +9,10 @@ use common::value::Value;
 
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::term::error::CliError;
+
+/// The most names in a .env file or a JSON object. A name takes about 150 bytes of memory, however
+/// short it is.
+pub(crate) const NAMES_MAX: usize = 1_000_000;
 
 /// One key to import, with its value or with one element of its set.
 #[derive(Debug)]
@@ -29,9 +33,14 @@ pub(crate) struct ImportEntries {
     prefix: String,
     /// Whether keys of etcd or Consul that distdb can't store are skipped (`--partial`) instead of
     /// failing the import.
-    is_partial: bool,
+    pub(crate) is_partial: bool,
     /// Whether the cluster can store binary keys.
     pub(crate) takes_binary: bool,
+    /// Whether the input is named like a Java properties file. Its values are refused unless they
+    /// are the same by Java's rules as by those of a .env file.
+    pub(crate) is_properties: bool,
+    /// Whether a key that begins with `/` may follow a prefix that ends with one.
+    pub(crate) takes_double_slash: bool,
     waiting: VecDeque<ImportEntry>,
     has_had_any: bool,
     pub(crate) remarks: ImportWarnings,
@@ -43,6 +52,8 @@ impl ImportEntries {
             prefix,
             is_partial,
             takes_binary: false,
+            is_properties: false,
+            takes_double_slash: false,
             waiting: VecDeque::new(),
             has_had_any: false,
             remarks: ImportWarnings::default(),
@@ -55,6 +66,7 @@ impl ImportEntries {
         key: &str,
         value: Vec<u8>,
     ) -> Result<&mut ImportEntry, CliError> {
+        self.check_joint(line, key)?;
         let whole = if self.prefix.is_empty() || key.is_empty() {
             Key::try_from(key)
         } else {
@@ -71,9 +83,26 @@ impl ImportEntries {
         key: &[u8],
         value: Vec<u8>,
     ) -> Result<&mut ImportEntry, CliError> {
+        self.check_joint(line, &String::from_utf8_lossy(key))?;
         let prefix = if key.is_empty() { "" } else { &self.prefix };
         let whole = Key::from_bytes(&[prefix.as_bytes(), key].concat());
         self.push(line, &String::from_utf8_lossy(key), whole, value)
+    }
+
+    /// Refuses a key that would follow the prefix with no separator, or with two slashes.
+    fn check_joint(&self, line: u64, key: &str) -> Result<(), CliError> {
+        let prefix = &self.prefix;
+        let is_joint = |class: fn(char) -> bool| prefix.ends_with(class) && key.starts_with(class);
+        let (fault, better) = if is_joint(char::is_alphanumeric) {
+            ("no separator", format!("{prefix}/"))
+        } else if is_joint(|character| character == '/') && !self.takes_double_slash {
+            ("a double slash", prefix.trim_end_matches('/').to_owned())
+        } else {
+            return Ok(());
+        };
+        let why = format!("the key {} would have {fault}", shown(&format!("{prefix}{key}")));
+        let hint = format!("write --prefix '{better}', or put that whole key into the input");
+        Err(wrong(line, &why).with_hint(hint))
     }
 
     fn push(
@@ -93,11 +122,6 @@ impl ImportEntries {
             let why = "a binary key needs raft mode and cluster version 3 (upgrade finalize)";
             return Err(wrong(ErrorCode::Version, why.to_owned()));
         }
-        let is_glued =
-            |class: fn(char) -> bool| self.prefix.ends_with(class) && key.starts_with(class);
-        if is_glued(char::is_alphanumeric) || is_glued(|c| c == '/') {
-            self.remarks.add(ImportWarning::Glued, whole.as_str());
-        }
         self.has_had_any = true;
         let entry =
             ImportEntry { line, key: whole, value, mode: None, element: false, ttl_ms: None };
@@ -113,29 +137,14 @@ impl ImportEntries {
         key: &[u8],
         value: Vec<u8>,
     ) -> Result<(), CliError> {
+        // A wrong prefix is no fault of the key, so `--partial` must not skip the key for it.
+        self.check_joint(line, &String::from_utf8_lossy(key))?;
         let added = self.add_bytes(line, key, value).map(drop);
         if added.is_err() && self.is_partial {
             self.remarks.add(ImportWarning::Unfit, &String::from_utf8_lossy(key));
             return Ok(());
         }
         added.map_err(|error| error.with_hint("--partial leaves out such keys"))
-    }
-
-    /// Removes duplicate keys among the newest `count` entries. The last value of each key wins, as
-    /// in shells and JSON parsers.
-    pub(crate) fn keep_last(&mut self, count: usize) {
-        let mut seen = BTreeSet::new();
-        let newest = self.waiting.split_off(self.waiting.len() - count).into_iter().rev();
-        let (kept, replaced): (Vec<_>, Vec<_>) =
-            newest.partition(|entry| seen.insert(entry.key.clone()));
-        self.waiting.extend(kept.into_iter().rev());
-        for entry in replaced.iter().rev() {
-            self.remarks.add(ImportWarning::Repeated, entry.key.as_str());
-        }
-    }
-
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.remarks.warnings()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -154,6 +163,12 @@ impl ImportEntries {
 /// Builds the error for invalid input at line number `line`.
 pub(crate) fn wrong(line: u64, why: &str) -> CliError {
     Failure::bad_request(format!("line {line}: {why}")).into()
+}
+
+/// Builds the error for a file that sops has encrypted, whose values are not the real ones.
+pub(crate) fn encrypted() -> CliError {
+    let failure = Failure::bad_request("the input is encrypted with sops");
+    failure.with_hint("pass the output of sops decrypt instead").into()
 }
 
 /// A part of the input that is parsed as a whole: a JSON value, or a .env file.

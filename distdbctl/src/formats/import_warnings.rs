@@ -19,9 +19,6 @@ pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 /// A kind of problem with an imported key that deserves a warning, but does not stop the import.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImportWarning {
-    /// The input was recognized as a dump from etcd or Consul. Their dumps encode values in base64,
-    /// so the values were decoded. The string is the value of `--from` for that store.
-    Decoded(&'static str),
     Moved {
         from: Mode,
         to: Mode,
@@ -33,15 +30,8 @@ pub(crate) enum ImportWarning {
     },
     Unfit,
     Lease,
-    NoValue,
-    Folder,
     Flags,
-    Namespace,
-    Repeated,
-    Variable,
-    Backslash,
     Encoded,
-    Glued,
     Unknown(String),
     OtherUnknown,
 }
@@ -71,9 +61,6 @@ impl ImportWarnings {
 impl ImportWarning {
     fn warning(&self, keys: &str) -> String {
         match self {
-            Self::Decoded(store) => format!(
-                "decoded {keys} from base64, as with --from {store}; --from json decodes nothing"
-            ),
             Self::Moved { from, to } => format!(
                 "{keys} from {from} mode were stored in {to} mode; to keep the mode, delete them, \
                  run distdbctl mode set PREFIX {from}, and import again",
@@ -86,45 +73,15 @@ impl ImportWarning {
             ),
             Self::Unfit => format!("left out {keys} that distdb can't store"),
             Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),
-            Self::NoValue => {
-                format!(
-                    "the values of {keys} are all empty; if you exported with --keys-only, omit it"
-                )
-            }
-            Self::Folder => format!("left out Consul's folders, which have no value: {keys}"),
             Self::Flags => format!("dropped Consul's flags of {keys}"),
-            Self::Namespace => format!(
-                "dropped Consul's namespace or partition of {keys}; use --prefix to keep them apart"
-            ),
-            Self::Repeated => format!("used the last of several values for {keys}"),
-            Self::Variable => {
-                format!(
-                    "variables are not expanded: $NAME is stored literally in the value of {keys}"
-                )
-            }
-            Self::Backslash => format!(
-                "backslashes that a shell would remove were kept in the value of {keys}; use \
-                 single quotes to avoid this warning"
-            ),
             Self::Encoded => format!(
                 "the values of {keys} look like base64, and were not decoded; to decode them, add \
                  --from consul, or --from etcd if the keys are encoded too"
-            ),
-            Self::Glued => format!(
-                "--prefix is prepended literally, which leaves no slash or a double slash in {keys}"
-            ),
-            Self::Unknown(field) if is_about_expiry(field) => format!(
-                "ignored the unknown field `{field}` of {keys}; a key expires only with `ttl_ms`, \
-                 in milliseconds"
             ),
             Self::Unknown(field) => format!("ignored the unknown field `{field}` of {keys}"),
             Self::OtherUnknown => format!("ignored more unknown fields of {keys}"),
         }
     }
-}
-
-fn is_about_expiry(field: &str) -> bool {
-    ["ttl", "expir", "lease"].iter().any(|part| field.to_lowercase().contains(part))
 }
 
 /// Prepares a key or field name for a one-line message: truncates it, and escapes control

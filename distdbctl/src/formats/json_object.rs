@@ -1,12 +1,15 @@
 //! A JSON object whose fields keep their order and their original text, so that 1.10 does not
 //! become 1.1.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use common::ops::bytes::Base64Bytes;
-use serde::de::{MapAccess, Visitor};
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+
+use crate::formats::entries::NAMES_MAX;
 
 /// The fields of a JSON object in their original order, with their values still unparsed.
 #[derive(Debug)]
@@ -15,6 +18,20 @@ pub(crate) struct OrderedJsonObject<'a>(Vec<(String, &'a RawValue)>);
 impl<'a> OrderedJsonObject<'a> {
     pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {
         self.0.iter().map(|(name, value)| (name.as_str(), *value))
+    }
+
+    /// Returns the fields, except those whose name occurs again later. The last value wins, as in
+    /// jq, Python and JavaScript.
+    pub(crate) fn last_fields(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {
+        let mut seen = BTreeSet::new();
+        let is_last = Vec::from_iter(self.0.iter().rev().map(|(name, _)| seen.insert(name)));
+        let fields = self.fields().zip(is_last.into_iter().rev());
+        fields.filter_map(|(field, is_last)| is_last.then_some(field))
+    }
+
+    /// Returns the value of the field `name`, or `None` unless it is an object.
+    pub(crate) fn object(&self, name: &str) -> Option<Self> {
+        serde_json::from_str(self.get(name)?.get()).ok()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -60,6 +77,9 @@ impl<'de> Visitor<'de> for OrderedJsonObject<'de> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some(field) = map.next_entry()? {
+            if self.0.len() == NAMES_MAX {
+                return Err(A::Error::custom(format!("an object has more than {NAMES_MAX} names")));
+            }
             self.0.push(field);
         }
         Ok(self)

@@ -9,6 +9,10 @@ pub(crate) mod yaml;
 /// recursion of every function that walks a tree.
 pub(crate) const DEPTH_MAX: usize = 128;
 
+/// The most names and values in a tree. Each takes about 80 bytes of memory, however short it is.
+/// A list that fits into the value of a key has fewer items.
+const NODES_MAX: usize = 1_000_000;
+
 /// A value in a tree of settings, with the number of the line on which it begins.
 #[derive(Debug, Clone)]
 pub(crate) struct ConfigTreeNode {
@@ -22,9 +26,9 @@ pub(crate) enum ConfigTreeValue {
     Text(String),
     /// An unquoted scalar, as it is written: a number, a boolean, null, or a word.
     Bare(String),
-    List(Vec<ConfigTreeNode>),
+    List(Box<[ConfigTreeNode]>),
     /// The fields of a map, as pairs of name and value. Every name is a scalar.
-    Map(Vec<(ConfigTreeNode, ConfigTreeNode)>),
+    Map(Box<[(ConfigTreeNode, ConfigTreeNode)]>),
 }
 
 impl ConfigTreeNode {
@@ -58,6 +62,21 @@ fn check_depth(depth: usize, line: u64) -> Result<(), ConfigTreeParseError> {
         ));
     }
     Ok(())
+}
+
+/// Counts the names and values of a tree while it is built.
+#[derive(Default)]
+struct NodeCount(usize);
+
+impl NodeCount {
+    fn add(&mut self, nodes: usize, line: u64) -> Result<(), ConfigTreeParseError> {
+        self.0 += nodes;
+        if self.0 > NODES_MAX {
+            let why = format!("it has more than {NODES_MAX} names and values");
+            return Err(ConfigTreeParseError::new(line, why));
+        }
+        Ok(())
+    }
 }
 
 /// Maps byte offsets in a text to line numbers.

@@ -69,7 +69,7 @@ pub(crate) fn apply(
         (false, _) if args.trim && (path.exists() || path.as_os_str() == "-") => {
             return Err(CliError::usage("--trim needs a directory, not a file"));
         }
-        (false, format) => file::read(path, format, &prefix, output)?,
+        (false, format) => file::read(path, format, &prefix)?,
     };
     if values.is_empty() {
         let message = format!("{} is empty: it has no keys", path.display());

@@ -7,18 +7,22 @@ use serde_json::value::RawValue;
 use crate::formats::json_nesting::JsonNesting;
 use crate::formats::json_object::OrderedJsonObject;
 use crate::formats::tree::{
-    ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, LineIndex, check_depth,
+    ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, LineIndex, NodeCount, check_depth,
 };
 
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
-    // Refuse deeply nested JSON before building the tree. Building it parses each nested value
+    // Refuse deep or large JSON before building the tree. Building it parses each nested value
     // again, so the text is read once for every level of nesting.
     let mut nesting = JsonNesting::default();
+    let mut nodes = NodeCount::default();
     let mut line = 1;
     for byte in text.bytes() {
         nesting.take(byte);
         line += u64::from(byte == b'\n');
         check_depth(nesting.depth(), line)?;
+        if matches!(byte, b'[' | b'{' | b',' | b':') && !nesting.is_in_string() {
+            nodes.add(1, line)?;
+        }
     }
     tree(parse(text, 1)?, &LineIndex::new(text))
 }
@@ -28,10 +32,15 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
 /// such as `no` and `010`.
 pub(crate) fn literal(bare: &str) -> Option<String> {
     match bare {
-        "" | "~" | "null" | "Null" | "NULL" => Some("null".to_owned()),
+        _ if is_null(bare) => Some("null".to_owned()),
         "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => Some(bare.to_ascii_lowercase()),
         _ => number(bare),
     }
+}
+
+/// Whether an unquoted scalar is one of the spellings of null in JSON or YAML.
+pub(crate) fn is_null(bare: &str) -> bool {
+    matches!(bare, "" | "~" | "null" | "Null" | "NULL")
 }
 
 fn number(bare: &str) -> Option<String> {

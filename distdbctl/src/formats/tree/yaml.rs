@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use crate::formats::tree::{ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, check_depth};
+use crate::formats::tree::{
+    ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, NodeCount, check_depth,
+};
 
 /// The most memory that copies of anchored values may take. Without a limit, a few lines of nested
 /// aliases could exhaust all memory.
@@ -21,6 +23,11 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
             "it has a NUL byte",
         ));
     }
+    // Inside brackets, the parser may hold all items in memory before it reports the first.
+    let mut nodes = NodeCount::default();
+    for (line, count) in (1..).zip(continuation_lines::bracketed_nodes(text)) {
+        nodes.add(count, line)?;
+    }
     parse(text).or_else(|error| parse(&continuation_lines::indented(text).ok_or(error)?))
 }
 
@@ -29,7 +36,9 @@ fn parse(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     let last = text.rsplit(['\n', '\r']).next().filter(|line| !line.trim().is_empty());
     let breaks = text.matches(['\n', '\r']).count() - text.matches("\r\n").count();
     let open_end = last.map(|line| (breaks + 1, line.chars().count()));
-    let mut reader = YamlReader { parser, open_end, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let nodes = NodeCount::default();
+    let mut reader =
+        YamlReader { parser, open_end, nodes, anchors: BTreeMap::new(), copied_bytes: 0 };
     let mut found = None;
     while let Some(tree) = reader.next(0)? {
         let line = tree.line;
@@ -48,6 +57,7 @@ struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// The line and column at which the text ends; `None` if it ends with a newline.
     open_end: Option<(usize, usize)>,
+    nodes: NodeCount,
     anchors: BTreeMap<usize, ConfigTreeNode>,
     copied_bytes: usize,
 }
@@ -101,6 +111,7 @@ impl YamlReader<'_> {
                 }
                 Event::MappingStart(anchor, tag) => (self.map(depth + 1)?, anchor, tag),
             };
+            self.nodes.add(1, line)?;
             tag.map_or(Ok(()), |tag| check_tag(&tag, line))?;
             let tree = ConfigTreeNode { line, shape };
             if anchor != 0 {
@@ -124,8 +135,11 @@ impl YamlReader<'_> {
             let text = name.as_scalar();
             let text = text.ok_or_else(|| wrong("a name must be a scalar; put {{ in quotes"))?;
             if matches!(name.shape, ConfigTreeValue::Bare(_)) && text == "<<" {
-                let maps =
-                    if let ConfigTreeValue::List(maps) = value.shape { maps } else { vec![value] };
+                let maps = if let ConfigTreeValue::List(maps) = value.shape {
+                    maps.into()
+                } else {
+                    vec![value]
+                };
                 for map in maps.into_iter().rev() {
                     let ConfigTreeValue::Map(fields) = map.shape else {
                         return Err(wrong("<< takes maps"));
@@ -148,7 +162,7 @@ impl YamlReader<'_> {
                 None => fields.push(field),
             }
         }
-        Ok(ConfigTreeValue::Map(fields))
+        Ok(ConfigTreeValue::Map(fields.into()))
     }
 
     fn count_copy(

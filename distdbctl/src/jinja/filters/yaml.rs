@@ -44,7 +44,7 @@ fn read(arguments: &[Value]) -> Result<Value, Error> {
 /// for unsupported kinds, such as dates and numbers in base 60.
 fn scalar(text: &str) -> Option<Value> {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" => Some(().into()),
+        _ if tree::json::is_null(text) => Some(().into()),
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true.into()),
         "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
             Some(false.into())

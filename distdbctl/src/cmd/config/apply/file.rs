@@ -13,11 +13,10 @@ use common::value::Value;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;
-use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, wrong};
+use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
 use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeValue};
 use crate::support::pipeline;
 use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum ConfigFileFormat {
@@ -43,7 +42,6 @@ pub(super) fn read(
     path: &Path,
     format: Option<ConfigFileFormat>,
     prefix: &str,
-    output: &CliOutputStreams,
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
     let format = format.or_else(|| ConfigFileFormat::of(path)).ok_or_else(|| {
@@ -55,21 +53,15 @@ pub(super) fn read(
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
-    if let Some(warning) = dotenv::properties_warning(path)
-        && matches!(format, ConfigFileFormat::Env)
-    {
-        output.note(&warning);
-    }
     let mut entries = ImportEntries::new(prefix.to_owned(), false);
+    entries.is_properties = dotenv::is_properties(path);
+    entries.takes_double_slash = true;
     let mut values = BTreeMap::new();
     parse(input, format, &mut entries).map_err(|error| in_file(path, error))?;
     while let Some(ImportEntry { line, key, value, .. }) = entries.pop() {
         if values.insert(key.clone(), value).is_some() {
             return Err(in_file(path, wrong(line, &format!("the key {key} is set twice"))));
         }
-    }
-    for warning in entries.warnings() {
-        output.note(&warning);
     }
     Ok(values)
 }
@@ -97,7 +89,8 @@ fn parse(
     let text = text.trim_start_matches(common::text::MARK).replace("\r\n", "\n");
     let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
     match &tree.shape {
-        ConfigTreeValue::Map(fields) => flatten(fields, "", entries),
+        ConfigTreeValue::Map(fields) if fields.iter().any(is_sops_metadata) => Err(encrypted()),
+        ConfigTreeValue::Map(fields) => flatten(fields, "", entries, &mut 0),
         ConfigTreeValue::Bare(text) if text.is_empty() => Ok(()),
         ConfigTreeValue::Bare(_) | ConfigTreeValue::Text(_) | ConfigTreeValue::List(_) => {
             Err(wrong(tree.line, "expected names with values, not a list or a single value"))
@@ -105,14 +98,32 @@ fn parse(
     }
 }
 
+/// Whether a field is `sops: {mac: ...}`, which sops adds to a file that it encrypts.
+fn is_sops_metadata((name, value): &(ConfigTreeNode, ConfigTreeNode)) -> bool {
+    let ConfigTreeValue::Map(fields) = &value.shape else { return false };
+    name.as_scalar() == Some("sops")
+        && fields.iter().any(|(name, _)| name.as_scalar() == Some("mac"))
+}
+
+/// The most bytes in all keys of a file. Each key repeats the names of the maps around it, so the
+/// keys can be far larger than the file.
+const KEY_BYTES_MAX: usize = 2 * SOURCE_BYTES_MAX;
+
+/// Adds `fields` to `entries`, with `above` before each name. `key_bytes` sums the keys' lengths.
 fn flatten(
     fields: &[(ConfigTreeNode, ConfigTreeNode)],
     above: &str,
     entries: &mut ImportEntries,
+    key_bytes: &mut usize,
 ) -> Result<(), CliError> {
     for (name, value) in fields {
         let own = name.as_scalar().filter(|text| !text.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
+        *key_bytes += key.len();
+        if *key_bytes > KEY_BYTES_MAX {
+            let why = format!("the keys are larger than the limit of {KEY_BYTES_MAX} bytes");
+            return Err(wrong(name.line, &why));
+        }
         // Refuse a name that starts with unusual white space, such as a no-break space. YAML
         // doesn't count that as indentation, so the setting would be nested under the wrong parent.
         if matches!(&name.shape, ConfigTreeValue::Bare(text) if text.starts_with(char::is_whitespace))
@@ -121,9 +132,12 @@ fn flatten(
             return Err(wrong(name.line, why));
         }
         match &value.shape {
-            ConfigTreeValue::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
+            ConfigTreeValue::Map(inner) => flatten(inner, &format!("{key}/"), entries, key_bytes)?,
             ConfigTreeValue::List(_) => {
                 _ = entries.add(name.line, &key, json(value).into_bytes())?;
+            }
+            ConfigTreeValue::Bare(text) if tree::json::is_null(text) => {
+                _ = entries.add(name.line, &key, Vec::new())?;
             }
             ConfigTreeValue::Text(text) | ConfigTreeValue::Bare(text) => {
                 _ = entries.add(name.line, &key, text.clone().into_bytes())?;

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::cmd::data::import::flags::ImportFormat;
 use crate::cmd::data::import::record::{ImportRecord, ImportRecordDialect};
 use crate::formats::dotenv;
-use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, wrong};
+use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
 use crate::formats::export_lines::ExportTrailer;
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject};
@@ -33,6 +33,11 @@ pub(super) struct ImportDocumentReader {
     /// export. It is `None` until one entry shows whether it is base64; that decides for the whole
     /// input.
     is_encoded: Option<bool>,
+    /// The error to report at the end of an array with Consul's field names, if its values decode
+    /// only to binary data. Plain text such as `5432` is valid base64, too.
+    ambiguity: Option<CliError>,
+    /// The partition and the namespace of the input's first entry of Consul.
+    namespace: Option<[Option<String>; 2]>,
     /// Whether `import` has seen an entry that did not look like base64. The input is then taken to
     /// be plain text, so later values that happen to look like base64 cause no warning.
     has_had_text: bool,
@@ -52,6 +57,8 @@ impl ImportDocumentReader {
             documents: 0,
             flat_line: None,
             is_encoded: None,
+            ambiguity: None,
+            namespace: None,
             has_had_text: false,
             unterminated_lines: 0,
             has_more: false,
@@ -126,7 +133,7 @@ impl ImportDocumentReader {
                 self.read_record(&ImportRecord::new(object, line), true)?;
             }
         }
-        Ok(())
+        self.ambiguity.take().filter(|_| self.is_encoded.is_none()).map_or(Ok(()), Err)
     }
 
     fn object(
@@ -135,6 +142,9 @@ impl ImportDocumentReader {
         object: OrderedJsonObject,
         lines: &mut LineLocator,
     ) -> Result<(), CliError> {
+        if object.object("sops").is_some_and(|sops| sops.has_any(&["mac"])) {
+            return Err(encrypted());
+        }
         let has_key = object.has_any(&["key", "key_b64"]);
         let has_value = object.has_any(&["value", "value_b64"]);
         let line = lines.line;
@@ -174,45 +184,51 @@ impl ImportDocumentReader {
     }
 
     fn read_record(&mut self, record: &ImportRecord, is_in_array: bool) -> Result<(), CliError> {
-        let (dialect, guess) = match (self.from, record.shape()) {
-            (Some(ImportFormat::Etcd), _) => (ImportRecordDialect::Etcd, None),
-            (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
-            (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
-            (None, ImportRecordDialect::Consul) if is_in_array => {
-                // The field names suggest a Consul export, so decode the values from base64. That
-                // guess may be wrong, so warn about a value that decodes to binary data. Once any
-                // value decodes to readable text, the guess is confirmed and the warnings stop.
-                let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
-                if matches!(is_encoded, Ok(Some(true))) {
-                    self.is_encoded = Some(true);
-                }
-                let is_guess = is_encoded.is_err() && self.is_encoded.is_none();
-                (ImportRecordDialect::Consul, is_guess.then_some(ImportWarning::Decoded("consul")))
-            }
-            (None, shape) => {
-                if self.is_encoded.is_none() {
-                    self.is_encoded = record.is_encoded(shape)?;
-                }
-                let store = if shape == ImportRecordDialect::Etcd { "etcd" } else { "consul" };
-                match self.is_encoded {
-                    Some(false) => (ImportRecordDialect::Plain, None),
-                    Some(true) => (shape, Some(ImportWarning::Decoded(store))),
-                    None => (shape, None),
-                }
-            }
-        };
+        let dialect = self.dialect(record, is_in_array)?;
+        if dialect == ImportRecordDialect::Consul
+            && *self.namespace.get_or_insert_with(|| record.namespace()) != record.namespace()
+        {
+            let why = "the keys of several namespaces or partitions of Consul would be merged";
+            return Err(wrong(record.line(), why).with_hint("import each with its own --prefix"));
+        }
         let key = record.read(dialect, &mut self.entries)?;
         self.unterminated_lines += u64::from(record.is_exported());
         let may_be_encoded =
             self.from.is_none() && dialect == ImportRecordDialect::Plain && !self.has_had_text;
-        if let Some(guess) = guess {
-            self.entries.remarks.add(guess, &key);
-        } else if may_be_encoded && record.looks_encoded() {
+        if may_be_encoded && record.looks_encoded() {
             self.entries.remarks.add(ImportWarning::Encoded, &key);
         } else {
             self.has_had_text = true;
         }
         Ok(())
+    }
+
+    /// Decides which program has written `record`, by `--from`, or else by its fields and values.
+    fn dialect(
+        &mut self,
+        record: &ImportRecord,
+        is_in_array: bool,
+    ) -> Result<ImportRecordDialect, CliError> {
+        Ok(match (self.from, record.shape()) {
+            (Some(ImportFormat::Etcd), _) => ImportRecordDialect::Etcd,
+            (Some(ImportFormat::Consul), _) => ImportRecordDialect::Consul,
+            (Some(_), _) | (None, ImportRecordDialect::Plain) => ImportRecordDialect::Plain,
+            (None, shape @ ImportRecordDialect::Consul) if is_in_array => {
+                // Any value of the array that decodes to readable text confirms the guess.
+                match record.is_encoded(shape) {
+                    Ok(Some(true)) => self.is_encoded = Some(true),
+                    Ok(_) => {}
+                    Err(error) => _ = self.ambiguity.get_or_insert(error),
+                }
+                shape
+            }
+            (None, shape) => {
+                if self.is_encoded.is_none() {
+                    self.is_encoded = record.is_encoded(shape)?;
+                }
+                if self.is_encoded == Some(false) { ImportRecordDialect::Plain } else { shape }
+            }
+        })
     }
 
     /// Reads etcd's response to a range request, which omits fields that are empty, zero or false.
@@ -229,18 +245,16 @@ impl ImportDocumentReader {
             answer.get("count").is_some_and(|count| count.get().trim_matches('"') != "0");
         self.has_more = answer.get("more").is_some_and(|more| more.get() == "true")
             || (kvs.is_empty() && is_counted);
-        let mut empty = Some(Vec::new());
+        let mut has_values = kvs.is_empty();
         for element in kvs {
             let (object, line) = lines.object(element)?;
             let record = ImportRecord::new(object, line);
-            let key = record.read(ImportRecordDialect::Etcd, &mut self.entries)?;
-            empty.take_if(|_| record.has_value());
-            if let Some(empty) = &mut empty {
-                empty.push(key);
-            }
+            record.read(ImportRecordDialect::Etcd, &mut self.entries)?;
+            has_values |= record.has_value();
         }
-        for key in empty.iter().flatten() {
-            self.entries.remarks.add(ImportWarning::NoValue, key);
+        if !has_values && !self.entries.is_partial {
+            let hint = "export without --keys-only, or add --partial to store empty values";
+            return Err(wrong(lines.line, "no key from etcd has a value").with_hint(hint));
         }
         Ok(())
     }
@@ -250,7 +264,7 @@ impl ImportDocumentReader {
         object: &OrderedJsonObject,
         lines: &mut LineLocator,
     ) -> Result<(), CliError> {
-        for (name, value) in object.fields() {
+        for (name, value) in object.last_fields() {
             let line = lines.of(value);
             let text = match json_object::text(value) {
                 Ok(text) => text,
@@ -271,7 +285,6 @@ impl ImportDocumentReader {
             };
             self.entries.add(line, name, text.into_bytes())?;
         }
-        self.entries.keep_last(object.names().count());
         Ok(())
     }
 }
@@ -329,9 +342,7 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
 }
 
 fn is_etcd_response(object: &OrderedJsonObject) -> bool {
-    let header = object
-        .get("header")
-        .and_then(|header| serde_json::from_str::<OrderedJsonObject>(header.get()).ok());
+    let header = object.object("header");
     let has_kvs = object.get("kvs").is_some_and(|kvs| kvs.get().starts_with('['));
     !object.has_any(&["key"])
         && (has_kvs || header.is_some_and(|header| header.has_any(&["cluster_id"])))

@@ -122,6 +122,8 @@ impl<'a> ImportRecord<'a> {
         if let Some(name) = OWN_FIELDS.iter().find(|name| self.count(name) > 1) {
             return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
+        // An export must be copied exactly, even if only some of its keys begin with a slash.
+        entries.takes_double_slash = self.is_exported();
         let key = match dialect {
             ImportRecordDialect::Plain => self.plain(key, entries)?,
             ImportRecordDialect::Consul => self.consul(self.key(key)?, entries)?,
@@ -135,6 +137,12 @@ impl<'a> ImportRecord<'a> {
             ImportRecordDialect::Consul => CONSUL_FIELDS.contains(name),
         };
         for name in self.object.names().filter(|name| !is_known(name)) {
+            if is_about_expiry(name) && self.is_set(name) && self.object.get("ttl_ms").is_none() {
+                let why = format!("key {} has the unknown field `{}`", shown(&key), shown(name));
+                let hint =
+                    "write `ttl_ms`, in milliseconds, or remove the field for a permanent key";
+                return Err(wrong(self.line, &why).with_hint(hint));
+            }
             entries.remarks.add_unknown(name, &key);
         }
         if self.is_set("lease") && self.object.get("ttl_ms").is_none() {
@@ -153,6 +161,16 @@ impl<'a> ImportRecord<'a> {
 
     fn is_base64(&self, name: &str) -> bool {
         self.object.get(name).and_then(decoded).as_deref().is_some_and(is_text)
+    }
+
+    /// Returns the partition and the namespace of an entry of Consul. The default ones are `None`.
+    pub(super) fn namespace(&self) -> [Option<String>; 2] {
+        let given = |name| self.object.get(name).filter(|_| self.is_set(name));
+        ["partition", "namespace"].map(|name| given(name).map(RawValue::to_string))
+    }
+
+    pub(super) fn line(&self) -> u64 {
+        self.line
     }
 
     pub(super) fn has_value(&self) -> bool {
@@ -197,14 +215,10 @@ impl<'a> ImportRecord<'a> {
     fn consul(&self, key: String, entries: &mut ImportEntries) -> Result<String, CliError> {
         let value = self.base64("value")?;
         if key.ends_with('/') && value.is_empty() {
-            entries.remarks.add(ImportWarning::Folder, &key);
             return Ok(key);
         }
         if self.is_set("flags") {
             entries.remarks.add(ImportWarning::Flags, &key);
-        }
-        if self.is_set("namespace") || self.is_set("partition") {
-            entries.remarks.add(ImportWarning::Namespace, &key);
         }
         entries.add_foreign(self.line, key.as_bytes(), value)?;
         Ok(key)
@@ -279,6 +293,15 @@ impl<'a> ImportRecord<'a> {
     fn begins_with(&self, names: [&str; 2]) -> bool {
         self.object.names().take(2).eq(names)
     }
+}
+
+/// Whether the name of a field suggests that it says when the key expires, as `ttl` and `expiresAt`
+/// do, but not `release` or `throttle`.
+fn is_about_expiry(field: &str) -> bool {
+    let field = field.to_lowercase();
+    let is_such =
+        |word: &str| word.starts_with("ttl") || word.ends_with("ttl") || word.starts_with("lease");
+    field.contains("expir") || field.split(|c: char| !c.is_alphabetic()).any(is_such)
 }
 
 /// Whether decoded bytes are printable text. That is good evidence of base64, because few ordinary

@@ -18,18 +18,14 @@ pub(super) fn indented(text: &str) -> Option<String> {
     let mut all = String::new();
     let mut open = OpenYamlSyntax::default();
     for line in text.split_inclusive(['\n', '\r']) {
-        let indent = line.bytes().take_while(|byte| *byte == b' ').count();
-        if open.brackets > 0 || open.quote.is_some() {
+        if open.is_continued() {
             // Indenting a document marker would turn it into part of a value, so give up.
             if ["---", "..."].contains(&line.split([' ', '\t', '\n', '\r']).next()?) {
                 return None;
             }
-            all.push_str(&" ".repeat((open.parent + 1).saturating_sub(indent)));
-            open.read(line.as_bytes());
-        } else if !open.is_in_scalar || indent <= open.parent && !line.trim_ascii().is_empty() {
-            open.is_in_scalar = false;
-            open.read(line.strip_prefix("---").unwrap_or(line).as_bytes());
+            all.push_str(&" ".repeat((open.parent + 1).saturating_sub(indent(line))));
         }
+        open.read_line(line);
         all.push_str(line);
         if all.len() > text.len() + ADDED_BYTES_MAX {
             return None;
@@ -38,11 +34,26 @@ pub(super) fn indented(text: &str) -> Option<String> {
     (all.len() > text.len()).then_some(all)
 }
 
+/// Yields, for each line of `text`, about how many names and values begin in it inside brackets.
+pub(super) fn bracketed_nodes(text: &str) -> impl Iterator<Item = usize> {
+    let mut open = OpenYamlSyntax::default();
+    text.split_inclusive(['\n', '\r']).map(move |line| {
+        open.read_line(line);
+        std::mem::take(&mut open.separators)
+    })
+}
+
+fn indent(line: &str) -> usize {
+    line.bytes().take_while(|byte| *byte == b' ').count()
+}
+
 /// Tracks the brackets, quote and scalar that are open at a point in YAML text. It does not
 /// validate the text; that is left to the parser.
 #[derive(Default)]
 struct OpenYamlSyntax {
     brackets: usize,
+    /// The number of `[`, `{`, `,` and `:` that were read inside brackets.
+    separators: usize,
     quote: Option<u8>,
     /// Whether the scan is inside an unquoted YAML scalar, as in `a: it's [x`. Quotes are plain
     /// text there.
@@ -56,6 +67,21 @@ struct OpenYamlSyntax {
 }
 
 impl OpenYamlSyntax {
+    /// Whether the next line continues an open bracket or quote.
+    fn is_continued(&self) -> bool {
+        self.brackets > 0 || self.quote.is_some()
+    }
+
+    fn read_line(&mut self, line: &str) {
+        if self.is_continued() {
+            self.read(line.as_bytes());
+        } else if !self.is_in_scalar || indent(line) <= self.parent && !line.trim_ascii().is_empty()
+        {
+            self.is_in_scalar = false;
+            self.read(line.strip_prefix("---").unwrap_or(line).as_bytes());
+        }
+    }
+
     fn read(&mut self, line: &[u8]) {
         let is_blank = |at: usize| line.get(at).is_none_or(u8::is_ascii_whitespace);
         let mut bytes = line.iter().copied().enumerate().peekable();
@@ -63,6 +89,8 @@ impl OpenYamlSyntax {
         while let Some((at, byte)) = bytes.next() {
             let is_flow = self.brackets > 0;
             let is_between = !self.is_in_scalar;
+            self.separators +=
+                usize::from(is_flow && self.quote.is_none() && b"[{,:".contains(&byte));
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => _ = bytes.next(),
                 (Some(quote), _) => self.quote = Some(quote).filter(|_| byte != quote),

@@ -36,7 +36,6 @@ fn lines_of_list_are_not_decoded() {
         read(listed, None).starts_with("YWJj=ZGIx|the values of 1 key (YWJj) look like base64")
     );
     assert!(read(r#"{"key":"app/host","value":"ZGIx"}"#, None).contains("--from consul"));
-    assert!(read(r#"[{"key":"port","flags":0,"value":"5432"}]"#, None).contains("--from json"));
     let sorted =
         r#"{"create_revision":2,"key":"name","mod_revision":2,"value":"ZGIx","version":1}"#;
     assert_eq!(read(sorted, None), "name=ZGIx");
@@ -48,20 +47,28 @@ fn lines_of_list_are_not_decoded() {
 fn the_entries_of_consul_are_decoded() {
     let entries = [
         r#"{"key":"app/","flags":0,"value":""}"#,
-        r#"{"key":"app/host","flags":7,"value":"ZGIx","namespace":"team"}"#,
+        r#"{"key":"app/host","flags":7,"value":"ZGIx","namespace":"default"}"#,
         r#"{"LockIndex":0,"Key":"app/none","Flags":0,"Value":null,"ModifyIndex":9}"#,
         r#"{"key":"app/zero","flags":"0","value":"AA=="}"#,
     ];
     for input in [format!("[{}]", entries.join(",")), entries.join("\n")] {
         for from in [None, Some(ImportFormat::Consul)] {
             let read = read(&input, from);
-            assert!(read.starts_with("app/host=db1|app/none=|app/zero=\0|"), "{read}");
-            assert!(
-                ["folders", "flags", "namespace"].iter().all(|word| read.contains(word)),
-                "{read}"
+            assert_eq!(
+                read,
+                "app/host=db1|app/none=|app/zero=\0|dropped Consul's flags of 1 key (app/host)"
             );
         }
     }
+}
+
+#[test]
+fn namespaces_of_consul_are_not_merged() {
+    let entry =
+        |namespace| format!(r#"{{"key":"a","flags":0,"value":"ZGIx","namespace":"{namespace}"}}"#);
+    assert_eq!(read(&format!("[{}]", entry("team")), None), "a=db1");
+    let refusal = read(&format!("[{},\n{}]", entry("team"), entry("default")), None);
+    assert!(refusal.starts_with("line 2: the keys of several namespaces"), "{refusal}");
 }
 
 #[test]
@@ -78,6 +85,7 @@ fn what_is_ambiguous_is_refused_with_the_flag_that_decides() {
         (r#"{"key":"a","flags":0,"value":"5432"}"#, "--from json", ImportFormat::Json, "a=5432"),
         (r#"{"key":"a","flags":0,"value":"AA=="}"#, "--from consul", ImportFormat::Consul, "a=\0"),
         (r#"[{"key":"a","flags":0,"value":"db1"}]"#, "--from json", ImportFormat::Json, "a=db1"),
+        (r#"[{"key":"a","flags":0,"value":"5432"}]"#, "--from json", ImportFormat::Json, "a=5432"),
         (sorted, "--from etcd", ImportFormat::Etcd, "a=1"),
         (r#"{"key":"k","host":"h"}"#, "--from flat", ImportFormat::Flat, "key=k|host=h"),
         (r#"{"name":"n","value":"v"}"#, "--from flat", ImportFormat::Flat, "name=n|value=v"),
@@ -108,6 +116,11 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         (r#"{"key":"a","value":1,"ttl_ms":"1s"}"#, "line 1: field `ttl_ms`: invalid type"),
         (r#"{"key":"a","value":[1]}"#, "line 1: key a has a value that is an array"),
         ("{\"a\":1,\n\"b\":null}", "line 2: the value of b is null"),
+        (r#"{"key":"a","value":1,"expiresAt":"2030"}"#, "line 1: key a has the unknown field"),
+        (r#"{"key":"a","value":1,"TTL":30}"#, "line 1: key a has the unknown field"),
+        (r#"{"a":"ENC[x]","sops":{"mac":"ENC[y]"}}"#, "the input is encrypted with sops"),
+        ("A=ENC[x]\nsops_mac=ENC[y]", "the input is encrypted with sops"),
+        ("sops_age__list_0__map_enc=a\\nb\nsops_mac=ENC[y]", "the input is encrypted with sops"),
         ("[1]", "line 1: expected an object"),
         ("A=1\n\nB\n", "line 3: B has no value"),
         ("A=1\n\nb c\n", "line 3: expected NAME=VALUE"),
@@ -124,7 +137,6 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         let read = read(input, None);
         assert!(read.starts_with(refusal), "{input}: {read}");
     }
-    assert!(read(r"A=x/\?a", None).starts_with(r"A=x/\?a|backslashes that a shell"));
     assert!(read("a\tb=1\n", None).contains("list -o json"));
     assert!(read("// note\n{}", None).contains("remove the comments"));
 }
@@ -156,14 +168,54 @@ fn the_dialects_of_env_files_give_their_values() {
 }
 
 #[test]
+fn variables_are_expanded_from_earlier_lines() {
+    for (written, value) in [
+        ("db://app:${P}@db1", "db://app:tiger@db1"),
+        ("$P/x$P", "tiger/xtiger"),
+        ("$low$P", "1tiger"),
+        ("${P:-x} ${E:-y}$E", "tiger y"),
+        ("${Q}", "$P"),
+        ("pa$word 5$ $1 $( $", "pa$word 5$ $1 $( $"),
+        ("$2y$10$P.ABC$$", "$2y$10$P.ABC$$"),
+        ("$apr1$SALT$P", "$apr1$SALT$P"),
+        ("$argon2id$v=19$m=8,t=1$AB", "$argon2id$v=19$m=8,t=1$AB"),
+    ] {
+        for quote in ["", "\"", "'"] {
+            let input =
+                format!("P=cat\nP=tiger\nlow=1\nE=\nQ='$P'\nA={quote}{written}{quote}\nP=2");
+            let value = if quote == "'" { written } else { value };
+            assert_eq!(read(&input, None), format!("low=1|E=|Q=$P|A={value}|P=2"));
+        }
+    }
+}
+
+#[test]
+fn a_value_on_which_tools_disagree_is_refused_with_single_quotes() {
+    let in_any_quotes =
+        ["${gone}", "$PATH:/x", "$B", "$A", "${gone:-x}", "${P", "${P%x}", "a$$b", "$(id)"];
+    let quoted = in_any_quotes.map(|value| format!("\"{value}\""));
+    let unquoted = [r"a\nb", r"x/\?a", r"\$P", r"\\host\share"];
+    for value in in_any_quotes.into_iter().chain(unquoted).chain(quoted.iter().map(String::as_str))
+    {
+        let refusal = read(&format!("P=1\nA={value}\nB=2"), None);
+        assert!(refusal.starts_with("line 2: the value of A "), "{value}: {refusal}");
+        assert!(refusal.ends_with("single quotes"), "{value}: {refusal}");
+    }
+}
+
+#[test]
+fn the_last_value_of_a_name_wins() {
+    assert_eq!(read("A=1\nB=2\nA=3", None), "B=2|A=3");
+    assert_eq!(read(r#"{"A":1,"B":2,"A":3}"#, None), "B=2|A=3");
+}
+
+#[test]
 fn what_is_lost_gets_a_warning() {
     for (input, warning) in [
         (" \n", "the input is empty"),
         ("[]", "the input has no keys"),
         ("# nothing", "the input has no keys"),
-        ("A=1\nB=2\nA=3", "B=2|A=3|used the last of several values for 1 key (A)"),
-        (r#"{"a":1,"a":2}"#, "a=2|used the last of several values"),
-        ("A=${B}/c", "A=${B}/c|variables are not expanded"),
+        (r#"{"key":"a","value":1,"release":1}"#, "a=1|ignored the unknown field `release`"),
         (r#"{"key":"a","value":1,"\u001b":1}"#, r"a=1|ignored the unknown field `\u{1b}`"),
     ] {
         let read = read(input, None);
