@@ -14,10 +14,12 @@ QUICK=(client rolling)
 FORMAT2=df4fc9d
 # The released tests that run with a client and a daemon of different versions.
 MIXED=(manual raft_cli causal_cli data backup)
+# Tests at a time. They mostly wait, but each runs a cluster, and some add a load.
+JOBS_MAX=3
 
 step_recorded() {
     build_today
-    bats tests/bats/released.bats
+    bats --jobs $JOBS_MAX tests/bats/released.bats
 }
 
 step_client() {
@@ -55,7 +57,8 @@ step_format2() {
 beside_release() {
     build_today
     build_commit "$latest"
-    DISTDB_RELEASED_BIN=$cache/$latest/bin bats "${@/#/$compat/}"
+    DISTDB_RELEASED_BIN=$cache/$latest/bin bats --jobs $JOBS_MAX --no-parallelize-within-files \
+        "${@/#/$compat/}"
 }
 
 # Takes the named programs from the release, and the others from this tree.
