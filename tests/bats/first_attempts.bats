@@ -10,21 +10,6 @@ prepare() {
     start_single
 }
 
-@test "lock and elect without a command warn if stdin ends at once" {
-    touch file
-    for command in 'lock l' 'elect e v'; do
-        expect 0 sh -c "$bin/distdbctl $command & wait \$!"
-        [[ $output =~ ^[0-9]+$ && $stderr == *'at once'*/dev/null* ]]
-        expect 0 sh -c "$bin/distdbctl $command <file"
-        [[ $stderr == *'at once'* ]]
-        # As under cron: a pipe whose writer is gone.
-        expect 0 sh -c "true | { cat; $bin/distdbctl $command; }"
-        [[ $stderr == *'at once'* ]]
-        expect 0 sh -c "$bin/distdbctl -q $command </dev/null"
-        [ -z "$stderr" ]
-    done
-}
-
 @test "lock and elect do not warn if something else decides how long they hold" {
     ctl lease grant 1m --id a
     for command in 'lock l -- true' 'lock l -c true' 'elect e v -- true' 'lock m --lease a'; do

@@ -5,11 +5,9 @@ pub(crate) mod claim;
 pub(crate) mod flags;
 pub(crate) mod held_lease;
 mod holder;
+mod stdin_hold;
 pub(crate) mod supervised_child;
 pub(crate) mod unlogged;
-
-use std::io;
-use std::os::fd::AsFd;
 
 use common::identity::LeaseId;
 use common::key::Key;
@@ -26,10 +24,11 @@ use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
 use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
+use crate::support::locking::stdin_hold::HoldingStdin;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::inherited;
@@ -94,7 +93,7 @@ impl AcquiredLock {
 }
 
 /// Acquires the lock, and holds it while `command` runs. If `command` is empty, holds the lock
-/// until stdin ends.
+/// until stdin ends or a signal arrives.
 pub(crate) fn hold(
     globals: &GlobalFlags,
     spec: LockSpec,
@@ -103,19 +102,32 @@ pub(crate) fn hold(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     inherited::keep_for_command();
+    let mut stdin = None;
     if command.words.is_empty() {
+        refuse_dashes_without_command()?;
+        stdin = Some(HoldingStdin::new()?);
         inherited::close_kept();
     }
     let mut held = match get(globals, &spec, claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
-    if command.words.is_empty() {
-        return hold_until_stdin_ends(held, &spec.name, output)?.exit(&spec.name);
+    if let Some(stdin) = stdin {
+        return hold_without_command(held, &stdin, &spec.name, output)?.exit(&spec.name);
     }
     let ending = held.run(command, output.style());
     held.release(&spec.name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&spec.name)
+}
+
+/// Fails if the command line ends in `--`, as `lock NAME -- $CMD` does if the variable is empty.
+/// The parser drops that word, so this looks at the process's arguments.
+pub(crate) fn refuse_dashes_without_command() -> Result<(), CliError> {
+    if std::env::args_os().next_back().is_some_and(|word| word == "--") {
+        return Err(CliError::usage("no command follows --")
+            .with_hint("if a variable should give the command, check that it is set"));
+    }
+    Ok(())
 }
 
 /// Acquires the lock, waiting as the flags in `claim` allow. Returns `Ok(Err(exit_code))` if
@@ -184,15 +196,19 @@ pub(crate) fn get(
     }
 }
 
-/// Prints the token, holds the lock until stdin ends, and then releases it.
-fn hold_until_stdin_ends(
+/// Prints the token, holds the lock until stdin ends or a signal arrives, and then releases it.
+fn hold_without_command(
     mut held: AcquiredLock,
+    stdin: &HoldingStdin,
     name: &Key,
     output: &mut CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
     let AcquiredLock { held_lease, token, signals } = &mut held;
-    let outcome = print_token(*token, held_lease, output)
-        .and_then(|()| wait_until_hold_ends(held_lease, signals));
+    // Stdin may have ended during the wait for the lock.
+    let outcome = stdin
+        .check_open()
+        .and_then(|()| print_token(*token, held_lease, output))
+        .and_then(|()| wait_until_hold_ends(held_lease, stdin, signals));
     held.release(name, matches!(outcome, Ok(LockHoldEndReason::Lost(_))), output);
     Ok(match outcome? {
         LockHoldEndReason::Over => ChildOutcome::Ended(CliExitCode::DONE),
@@ -209,8 +225,12 @@ fn print_token(
     output: &mut CliOutputStreams,
 ) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
-    output.answer(&CommandOutput::new(TextOutput::plain(token), claimed))?;
-    output.flush()
+    let printed = output.answer(&CommandOutput::new(TextOutput::plain(token), claimed));
+    // A closed pipe usually ends a command with exit code 0, which would say that the lock was held.
+    printed.and_then(|_| output.flush()).map_err(|error| {
+        let message = format!("the lock is released, because its token can't be printed: {error}");
+        CliError::new(LocalErrorCode::Output, message)
+    })
 }
 
 /// Why `distdbctl` stops holding a lock in the case where the user gave no command to run.
@@ -222,10 +242,10 @@ enum LockHoldEndReason {
 
 fn wait_until_hold_ends(
     held_lease: &mut HeldLease,
+    stdin: &HoldingStdin,
     signals: &UnixSignalReader,
 ) -> Result<LockHoldEndReason, CliError> {
     let alarm = BootClockTimer::new()?;
-    let stdin = io::stdin();
     loop {
         if let Err(error) = held_lease.turn() {
             return Ok(LockHoldEndReason::Lost(error.message));
@@ -239,12 +259,12 @@ fn wait_until_hold_ends(
         if let Some(signal) = signals.ending() {
             return Ok(LockHoldEndReason::Interrupted(signal));
         }
-        if waiting::has_ended(stdin.as_fd()) {
+        if stdin.has_ended() {
             return Ok(LockHoldEndReason::Over);
         }
         let _ = alarm.set(kill_at.min(held_lease.wake_at()));
-        let ours = [alarm.as_fd(), signals.as_fd(), stdin.as_fd()];
-        waiting::until_readable(ours.into_iter().chain(held_lease.as_fd()));
+        let ours = [alarm.as_fd(), signals.as_fd()].into_iter().chain(stdin.as_fd());
+        waiting::until_readable(ours.chain(held_lease.as_fd()));
     }
 }
 

@@ -11,7 +11,7 @@ use common::ops::locks::Sharing;
 
 use crate::process::run::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::{LockSpec, hold, host_and_pid};
+use crate::support::locking::{LockSpec, hold, host_and_pid, refuse_dashes_without_command};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
@@ -46,16 +46,12 @@ pub(crate) struct LockArgs {
     _close: bool,
     #[command(flatten)]
     pub(crate) claim: LockClaimFlags,
-    /// The command to run; without one, the lock is held until stdin ends
+    /// The command to run; without one, the lock is held until a signal, or until stdin other than /dev/null ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
 
 impl LockArgs {
-    pub(crate) fn is_held_until_stdin_ends(&self) -> bool {
-        self.has_no_holder() && !self.asks_for_list()
-    }
-
     /// Whether the user gave neither a command nor a `--lease` to hold the lock for, so that `lock`
     /// would keep the lock until stdin ends.
     fn has_no_holder(&self) -> bool {
@@ -91,6 +87,7 @@ pub(crate) fn lock(
     };
     let spec = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
     if let Some(lease) = lock.lease {
+        refuse_dashes_without_command()?;
         return on_lease::acquire(globals, &spec, &lock.claim, lease, output);
     }
     let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);

@@ -93,7 +93,7 @@ impl LockWaiter<'_> {
             match self.claim(output)? {
                 ClaimDecision::Granted(token) => {
                     self.renew().map_err(leaving_claim)?;
-                    self.check_exclusive()?;
+                    self.check_sharing()?;
                     return Ok(token);
                 }
                 ClaimDecision::Busy => return Err(self.busy()),
@@ -177,22 +177,28 @@ impl LockWaiter<'_> {
         Ok(())
     }
 
-    /// Fails if the user asked for an exclusive lock, but the lock now has several holders. That
-    /// can happen if an earlier run locked it on the same lease with `--shared` or `--slots`. The
-    /// node then returns the earlier token, and its reply does not show that the lock is shared.
-    fn check_exclusive(&self) -> Result<(), CliError> {
+    /// Fails if the lock admits holders that the user has asked to exclude. That happens if an
+    /// earlier run has locked it on the same lease with other flags. The node then returns the
+    /// earlier token, and its reply does not show how the lock is held.
+    fn check_sharing(&self) -> Result<(), CliError> {
         let LockSpec { name, sharing, .. } = self.spec;
-        if *sharing != Sharing::Exclusive {
-            return Ok(());
-        }
         let request = Request::Leader(Leader::new(name.clone()));
         let holder = self.held_lease.another_client().call::<Holder>(&request);
-        if holder.map_err(leaving_claim)?.holders <= 1 {
+        let Holder { shared, slots, holders, .. } = holder.map_err(leaving_claim)?;
+        let is_as_requested = match sharing {
+            Sharing::Exclusive => !shared && slots.is_none() && holders <= 1,
+            Sharing::Shared => slots.is_none(),
+            Sharing::Slots(_) => !shared,
+        };
+        if is_as_requested {
             return Ok(());
         }
         let lease = self.held_lease.id;
-        let message = format!("lease {lease} already holds {name}, but together with others");
-        let hint = "repeat the --shared or --slots of the first command, or revoke the lease";
+        let flag = if slots.is_some() { "--slots" } else { "--shared" };
+        let message = format!(
+            "lease {lease} already holds {name}, but with {flag}, so possibly together with others"
+        );
+        let hint = format!("repeat the {flag} of the first command, or revoke the lease");
         Err(Failure::new(ErrorCode::Busy, message).with_hint(hint).into())
     }
 
