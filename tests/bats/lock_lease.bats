@@ -33,7 +33,7 @@ is_held_by() {
     [ "$code" = 0 ]
     [ "$(cat token-b)" -gt "$first" ]
     is_held_by b
-    expect 3 ctl put k v --fence "$first"
+    expect 6 ctl put k v --fence "$first"
 }
 
 @test "the lock ends when its lease expires" {

@@ -71,7 +71,7 @@ prepare() {
     old=$(ctl lock l -- printenv DISTDB_TOKEN)
     new=$(ctl lock l -- printenv DISTDB_TOKEN)
     for text in 'incr n' 'if exists n then else incr n' 'get n' '{"then":[{"op":"incr","key":"n"}]}'; do
-        expect 3 ctl txn --fence "$old" "$text"
+        expect 6 ctl txn --fence "$old" "$text"
         [ -z "$output" ]
         [[ $stderr == *token* ]]
     done

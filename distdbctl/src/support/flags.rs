@@ -53,7 +53,7 @@ pub(crate) struct ConditionFlags {
     /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
-    /// Only if this fencing token is that of the lock's latest holder; else exit 3 (raft mode)
+    /// Only if this fencing token is that of the lock's latest holder; else exit 6 (raft mode)
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     /// Print the previous value, if there was one (raft mode)

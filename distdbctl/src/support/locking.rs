@@ -28,6 +28,7 @@ use crate::support::locking::stdin_hold::HoldingStdin;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::CliNodeClient;
+use crate::term::client::fence::inherited_locks::{self, LockLocation};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -62,6 +63,7 @@ impl LockSpec {
 pub(crate) struct AcquiredLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
+    location: LockLocation,
     pub(crate) signals: &'static UnixSignalReader,
 }
 
@@ -72,9 +74,12 @@ impl AcquiredLock {
         command: UserCommand<'_>,
         style: StderrMessageStyle,
     ) -> Result<ChildOutcome, CliError> {
-        let Self { held_lease, token, signals } = self;
-        let variables =
-            [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
+        let Self { held_lease, token, location, signals } = self;
+        let variables = [
+            ("DISTDB_TOKEN", token.to_string()),
+            ("DISTDB_LEASE", held_lease.id.to_string()),
+            inherited_locks::variable(*location, *token),
+        ];
         let child =
             SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), style)?;
         inherited::close_kept();
@@ -152,14 +157,16 @@ pub(crate) fn get(
     let signals = UnixSignalReader::catch()?;
     loop {
         let lock = spec.claim(held_lease.id, no_wait);
-        let outcome =
-            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals.as_fd())
-                .wait(|| signals.ending().is_some(), output);
+        let mut pending =
+            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals.as_fd());
+        let outcome = pending.location().and_then(|location| {
+            Ok((location, pending.wait(|| signals.ending().is_some(), output)?))
+        });
         match outcome {
-            Ok(LockClaimOutcome::Held(token)) => {
-                return Ok(Ok(AcquiredLock { held_lease, token, signals }));
+            Ok((location, LockClaimOutcome::Held(token))) => {
+                return Ok(Ok(AcquiredLock { held_lease, token, location, signals }));
             }
-            Ok(LockClaimOutcome::Lapsed) => {
+            Ok((_, LockClaimOutcome::Lapsed)) => {
                 output.note("the lease ended while waiting; rejoining the queue");
                 let client = held_lease.another_client();
                 held_lease = match HeldLease::begin_with_retries(
@@ -174,7 +181,7 @@ pub(crate) fn get(
                     }
                 };
             }
-            Ok(LockClaimOutcome::Interrupted) => {
+            Ok((_, LockClaimOutcome::Interrupted)) => {
                 release_lease(held_lease, None, output);
                 let signal = signals.ending().expect("a signal has interrupted the claim");
                 return Ok(Err(signals::die_of(signal)));
@@ -203,7 +210,7 @@ fn hold_without_command(
     name: &Key,
     output: &mut CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
-    let AcquiredLock { held_lease, token, signals } = &mut held;
+    let AcquiredLock { held_lease, token, signals, .. } = &mut held;
     // Stdin may have ended during the wait for the lock.
     let outcome = stdin
         .check_open()

@@ -85,16 +85,18 @@ pub(crate) fn run<S: PipelineRequestSource>(
 ) -> Result<(), CliError> {
     let mut client = CliNodeClient::new(globals)?;
     let session = client.session()?.map(PipelinedSession::begin).map(Arc::new);
+    client.prepare_fence()?;
     let writer =
         PipelinedRequestWriter::of(client.connect(Awaits::Known, client.deadline())?.connection());
     let writer = writer.map_err(|error| unreadable(&error))?;
     let (queue, pending) = sync_channel(WINDOW);
     let (answered, taken) = mpsc::channel();
     let sender =
-        PipelineRequestSender::new(writer, (queue, taken), globals.timeout, session.clone());
+        PipelineRequestSender::new(writer, (queue, taken), client.another(), session.clone());
     // The sender thread is never joined: it may be blocked on input that is no longer needed.
     thread::spawn(move || sender.run(source));
-    let answers = PipelineReplyReceiver { client, answered, session: session.clone() };
+    let resender = client.another();
+    let answers = PipelineReplyReceiver { client, resender, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|error| match error.code {
         CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !error.may_be_applied() => {
@@ -117,10 +119,16 @@ fn take_all<T>(
         let outcome = match next {
             InFlightPipelineLine::Refused(refused) => PipelineLineOutcome::Refused(refused),
             InFlightPipelineLine::Unreadable(error) => return Err(error),
-            InFlightPipelineLine::Sent { id, known, may_change } => {
+            InFlightPipelineLine::Sent { id, known, may_change, original } => {
                 let reply = answers
                     .client
                     .answer(id, || save_and_flush(answers.session.as_deref(), output));
+                let reply = match original {
+                    Some(call) => {
+                        reply.and_then(|line| answers.resender.finish_fenced(&call, line))
+                    }
+                    None => reply,
+                };
                 let reply =
                     reply.map_err(|error| with_unanswered_lines(error, may_change, pending))?;
                 if let Some(session) = &answers.session {
@@ -161,6 +169,8 @@ fn with_unanswered_lines<T>(
 /// The receiving half of a pipeline, which reads the node's replies in input order.
 struct PipelineReplyReceiver {
     client: CliNodeClient,
+    /// Sends a write whose fenced form the node has refused. It connects only if that happens.
+    resender: CliNodeClient,
     /// Notifies the pipeline's sending thread each time a reply has been read.
     answered: mpsc::Sender<()>,
     session: Option<Arc<PipelinedSession>>,

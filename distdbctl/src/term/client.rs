@@ -8,6 +8,7 @@
 pub(crate) mod clock_warning;
 pub(crate) mod connection;
 pub(crate) mod decode;
+pub(crate) mod fence;
 mod route;
 pub(crate) mod session;
 pub(crate) mod sockets;
@@ -21,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use common::client::retry::Awaits;
 use common::client::session::{Seen, concerns};
-use common::client::{Machine, Patience, Policy};
+use common::client::{Error, Machine, Patience, Policy};
 use common::ops::failure::Applied;
 use common::ops::reply::{Header, ReplyLine};
 use common::ops::request::{Call, OnceId, Request};
@@ -31,6 +32,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::term::client::connection::NodeConnection;
 use crate::term::client::decode::{reply, result};
+use crate::term::client::fence::inherited_locks::LockLocation;
+use crate::term::client::fence::{FencePlan, WriteFence};
 use crate::term::client::route::NodeConnector;
 use crate::term::client::session::file::SessionFile;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -56,6 +59,7 @@ pub(crate) struct CliNodeClient {
     pub(crate) globals: Arc<GlobalFlags>,
     link: Link<NodeConnector>,
     session: Option<SessionFile>,
+    fence: WriteFence,
 }
 
 impl CliNodeClient {
@@ -101,7 +105,7 @@ impl CliNodeClient {
     pub(crate) fn another(&self) -> Self {
         let globals = Arc::clone(&self.globals);
         let session = self.session.clone();
-        Self { globals, link: self.link.another(), session }
+        Self { globals, link: self.link.another(), session, fence: self.fence.clone() }
     }
 
     fn of(globals: GlobalFlags, purpose: ClientPurpose, sockets: Vec<PathBuf>) -> Self {
@@ -113,7 +117,8 @@ impl CliNodeClient {
             globals: Arc::clone(&globals),
             guards_writes: purpose == ClientPurpose::Command,
         };
-        Self { globals, link: Link::new(route, sockets, policy), session: None }
+        let link = Link::new(route, sockets, policy);
+        Self { globals, link, session: None, fence: WriteFence::inherited() }
     }
 
     pub(crate) fn has_session(&self) -> bool {
@@ -171,7 +176,7 @@ impl CliNodeClient {
     }
 
     /// Like [`Self::call`], but returns the undecoded reply. With the idempotency key `once`, the
-    /// request is executed at most once, even across clients.
+    /// request is executed at most once, even across clients. Under a lock, a write is fenced.
     pub(crate) fn call_raw(
         &mut self,
         request: &Request,
@@ -182,9 +187,9 @@ impl CliNodeClient {
         if let Some((_, seen)) = &session {
             seen.tell(&mut call.request);
         }
-        let outcome = self.link.run::<IgnoredAny>(self.link.attempts(call, self.deadline()));
+        let outcome = self.run_fenced(call)?;
         if let Some((file, before)) = session {
-            let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
+            let seen = outcome.as_ref().map_or_else(Seen::by, |line| Seen::of(line));
             let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
             noted.map_err(|error| session_update_error(error, request))?;
@@ -192,7 +197,79 @@ impl CliNodeClient {
         if clock_warning::names_time(request) {
             clock_warning::warn_once(self);
         }
-        Ok(outcome?.1)
+        Ok(outcome?)
+    }
+
+    /// Sends `call` with retries, fenced if this process is under a lock. The outer error means
+    /// that nothing was written.
+    fn run_fenced(&mut self, call: Call) -> Result<Result<Vec<u8>, Error>, CliError> {
+        let deadline = self.deadline();
+        let mut plan = self.plan_fence(&call)?;
+        if let FencePlan::Fenced(fenced) = plan {
+            let error = match self.link.run::<IgnoredAny>(self.link.attempts(*fenced, deadline)) {
+                Ok((_, line)) => return Ok(Ok(fence::in_original_form(&call.request, line))),
+                Err(error) => error,
+            };
+            let Some(next) = fence::after_refusal(&call.request, &error.clone().into()) else {
+                return Ok(Err(error));
+            };
+            plan = next;
+        }
+        if plan == FencePlan::CheckFirst {
+            self.fence.check(&mut self.link, deadline)?;
+        }
+        Ok(self.link.run::<IgnoredAny>(self.link.attempts(call, deadline)).map(|(_, line)| line))
+    }
+
+    /// Whether this process runs under a lock that may be in this client's cluster.
+    pub(crate) fn may_fence(&self) -> bool {
+        self.fence.may_apply()
+    }
+
+    /// Under a lock, learns which writes can be fenced. A pipeline needs to know that in advance,
+    /// because a write that is sent again would fall behind later ones.
+    pub(crate) fn prepare_fence(&mut self) -> Result<(), CliError> {
+        let deadline = self.deadline();
+        self.fence.read_status(&mut self.link, deadline)
+    }
+
+    /// Decides how to send `call`, for a caller that sends lines itself.
+    pub(crate) fn plan_fence(&mut self, call: &Call) -> Result<FencePlan, CliError> {
+        let deadline = self.deadline();
+        self.fence.plan(&mut self.link, call, deadline)
+    }
+
+    /// Fails if the lock that this process runs under has had a later holder.
+    pub(crate) fn check_fence(&mut self) -> Result<(), CliError> {
+        let deadline = self.deadline();
+        self.fence.check(&mut self.link, deadline)
+    }
+
+    /// Returns the answer to `original`, given `line`, the answer to its fenced form. If the node
+    /// has refused only that form, this sends `original`.
+    pub(crate) fn finish_fenced(
+        &mut self,
+        original: &Call,
+        line: Vec<u8>,
+    ) -> Result<Vec<u8>, CliError> {
+        // Spare a pipeline the parsing of each successful reply.
+        let may_have_failed = memchr::memmem::find(&line, b"\"error\"").is_some();
+        let Some(Err(error)) = may_have_failed.then(|| result::<IgnoredAny>(&line)) else {
+            return Ok(fence::in_original_form(&original.request, line));
+        };
+        let Some(plan) = fence::after_refusal(&original.request, &error) else { return Ok(line) };
+        if plan == FencePlan::CheckFirst {
+            // Asks for the cluster's id, in case another client has planned the write.
+            self.plan_fence(original)?;
+            self.check_fence()?;
+        }
+        self.call_once(original, self.deadline())
+    }
+
+    /// Asks the node which cluster has the locks that this client acquires.
+    pub(crate) fn lock_location(&mut self) -> Result<LockLocation, CliError> {
+        let deadline = self.deadline();
+        fence::locate(&mut self.link, deadline)
     }
 
     /// Loads the session, if one is named, and checks that it belongs to this cluster.

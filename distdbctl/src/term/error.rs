@@ -137,6 +137,12 @@ impl CliError {
         matches!(self.code, CliErrorCode::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
     }
 
+    /// Whether a condition of the write was false. A lost fence has the same code, but says nothing
+    /// about the key.
+    pub(crate) fn is_false_condition(&self) -> bool {
+        self.code == CliErrorCode::Node(ErrorCode::ConditionFailed) && !self.fenced
+    }
+
     #[must_use]
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());
@@ -187,6 +193,7 @@ impl CliError {
 
     pub(crate) fn exit(&self) -> CliExitCode {
         let code = match self.code {
+            CliErrorCode::Node(_) if self.fenced => return CliExitCode::LEASE_LOST,
             CliErrorCode::Node(code) => return CliExitCode::of(code, self.applied),
             CliErrorCode::Own(code) => code,
         };

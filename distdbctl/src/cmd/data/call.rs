@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 
 use crate::process::waiting;
 use crate::support::printing::truncation;
-use crate::term::client::{CliNodeClient, decode};
+use crate::term::client::fence::FencePlan;
+use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
@@ -43,8 +44,7 @@ pub(crate) fn call(
     let deadline = client.deadline();
     client.connect(Awaits::Known, deadline)?;
     let (request, may_change) = understand(&line);
-    client.send_line(&line, may_change, deadline)?;
-    let mut reply = client.receive(deadline)?;
+    let mut reply = exchange(client, &line, may_change, deadline)?;
     if let Some(warning) = request.and_then(|request| truncation::in_reply(request, &reply)) {
         output.note(&warning);
     }
@@ -76,6 +76,28 @@ pub(crate) fn call(
             waiting::for_reader(client.as_fd().as_slice(), None)?;
         };
     }
+}
+
+/// Sends `line`, and returns the node's first answer. Under a lock, a write is fenced.
+fn exchange(
+    client: &mut CliNodeClient,
+    line: &[u8],
+    may_change: bool,
+    deadline: Deadline,
+) -> Result<Vec<u8>, CliError> {
+    if let Ok(call) = requests::Call::parse(line) {
+        match client.plan_fence(&call)? {
+            FencePlan::Unfenced => {}
+            FencePlan::CheckFirst => client.check_fence()?,
+            FencePlan::Fenced(fenced) => {
+                client.send_line(&fenced.to_line(), may_change, deadline)?;
+                let reply = client.receive(deadline)?;
+                return client.finish_fenced(&call, reply);
+            }
+        }
+    }
+    client.send_line(line, may_change, deadline)?;
+    client.receive(deadline)
 }
 
 /// Parses a JSON request line. Returns the request, if it is valid, and whether it may change data.

@@ -206,7 +206,7 @@ impl ImportSummary {
             }
             return Ok(());
         };
-        let key_exists = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
+        let key_exists = error.is_false_condition();
         if key_exists && on_conflict == ImportConflictPolicy::Skip {
             self.skipped += 1;
             return Ok(());

@@ -31,7 +31,7 @@ pub(crate) struct TxnArgs {
     /// Read it from this file
     #[arg(short, long, conflicts_with = "text")]
     pub(crate) file: Option<PathBuf>,
-    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and exit 3
+    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and exit 6
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     #[command(flatten)]

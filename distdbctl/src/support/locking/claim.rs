@@ -13,6 +13,7 @@ use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
 use crate::term::client::CliNodeClient;
+use crate::term::client::fence::inherited_locks::LockLocation;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
@@ -66,6 +67,11 @@ impl<'a> PendingLockClaim<'a> {
         let give_up_at = give_up_at.map(|at| now + at.remaining());
         let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
         Self { name, no_wait, claim, held_lease, interrupt, client, reconnects: 0 }
+    }
+
+    /// Asks which cluster has the lock, over the connection that the claim will use.
+    pub(super) fn location(&mut self) -> Result<LockLocation, CliError> {
+        self.client.lock_location()
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.

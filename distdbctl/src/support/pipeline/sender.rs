@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
-use std::time::Duration;
 
 use common::client::pipeline::{Asked, Order};
 use common::ops::Id;
@@ -12,6 +11,8 @@ use distdb_client::raw::PipelinedRequestWriter;
 use crate::support::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
 };
+use crate::term::client::CliNodeClient;
+use crate::term::client::fence::FencePlan;
 use crate::term::client::session::pipelined::PipelinedSession;
 use crate::term::error::CliError;
 
@@ -23,6 +24,8 @@ pub(super) enum InFlightPipelineLine<T> {
         id: u64,
         known: T,
         may_change: bool,
+        /// The line's own request, if its fenced form was sent instead.
+        original: Option<Box<Call>>,
     },
     Refused(InvalidInputLine),
     /// The rest of the pipeline's input can't be read, because of an I/O error or an overlong
@@ -50,7 +53,10 @@ pub(super) struct PipelineRequestSender<T> {
     /// reported yet.
     unanswered: usize,
     order: Order,
-    timeout: Duration,
+    /// Decides how writes are fenced. It connects only if it has to ask the node.
+    client: CliNodeClient,
+    /// Whether the lock's token was found valid after the buffered input had been read.
+    is_fence_checked: bool,
     session: Option<Arc<PipelinedSession>>,
     id: u64,
 }
@@ -59,11 +65,21 @@ impl<T> PipelineRequestSender<T> {
     pub(super) fn new(
         writer: PipelinedRequestWriter,
         (queue, answered): (SyncSender<InFlightPipelineLine<T>>, Receiver<()>),
-        timeout: Duration,
+        client: CliNodeClient,
         session: Option<Arc<PipelinedSession>>,
     ) -> Self {
         let order = Order::new(session.is_some());
-        Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
+        Self {
+            writer,
+            queue,
+            answered,
+            unanswered: 0,
+            order,
+            client,
+            is_fence_checked: false,
+            session,
+            id: 0,
+        }
     }
 
     /// Sends all requests of `source`. On return, `self` and its channel to the thread that reads
@@ -81,6 +97,7 @@ impl<T> PipelineRequestSender<T> {
         loop {
             if !source.is_ready() {
                 self.flush()?; // Reading the next line may block for long.
+                self.is_fence_checked = false;
             }
             self.id += 1;
             match source.next(self.id) {
@@ -103,8 +120,18 @@ impl<T> PipelineRequestSender<T> {
     fn send(&mut self, outgoing: Asked, known: T) -> Result<(), PipelineReceiverGone> {
         self.keep_order(&outgoing)?;
         let may_change = outgoing.may_change();
-        self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change })?;
-        let line = self.line(outgoing);
+        let is_json = matches!(outgoing, Asked::Line { .. });
+        let (line, original) = match self.encode(outgoing) {
+            Ok(encoded) => encoded,
+            Err(error) => {
+                self.unanswered -= 1;
+                // If the node is unreachable, each later line would wait for the timeout again.
+                let is_last = !error.fenced;
+                let refused = InvalidInputLine { error, is_json, is_last };
+                return self.queue(InFlightPipelineLine::Refused(refused));
+            }
+        };
+        self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change, original })?;
         self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }
 
@@ -123,18 +150,33 @@ impl<T> PipelineRequestSender<T> {
         Ok(())
     }
 
-    fn line(&self, outgoing: Asked) -> Vec<u8> {
-        match outgoing {
-            Asked::Line { line, .. } => line,
+    /// Returns the line to send for `outgoing`. If that line is a fenced form, also returns the
+    /// original request.
+    fn encode(&mut self, outgoing: Asked) -> Result<(Vec<u8>, Option<Box<Call>>), CliError> {
+        let (call, typed) = match outgoing {
+            Asked::Line { line, .. } => {
+                let call = self.client.may_fence().then(|| Call::parse(&line).ok()).flatten();
+                let Some(call) = call else { return Ok((line, None)) };
+                (Box::new(call), Some(line))
+            }
             Asked::Command(mut call) => {
                 if let Some(session) = &self.session {
                     session.attach_to(&mut call.request);
                 }
-                let id = Some(Id::Unsigned(self.id));
-                let timeout = Some(self.timeout);
-                Call { id, timeout, ..*call }.to_line()
+                call.id = Some(Id::Unsigned(self.id));
+                call.timeout = Some(self.client.timeout());
+                (call, None)
             }
+        };
+        match self.client.plan_fence(&call)? {
+            FencePlan::Fenced(fenced) => return Ok((fenced.to_line(), Some(call))),
+            FencePlan::CheckFirst if !self.is_fence_checked => {
+                self.client.check_fence()?;
+                self.is_fence_checked = true;
+            }
+            FencePlan::CheckFirst | FencePlan::Unfenced => {}
         }
+        Ok((typed.unwrap_or_else(|| call.to_line()), None))
     }
 
     /// Queues an input line for the thread that reads the replies, and blocks if the queue is full.

@@ -212,7 +212,7 @@ impl ServiceEntry {
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
         self.client.call::<IgnoredAny>(&Request::Put(put)).map_err(|error| match error.code {
-            TAKEN => CliError { message: COLLISION.to_owned(), ..error },
+            TAKEN if !error.fenced => CliError { message: COLLISION.to_owned(), ..error },
             CliErrorCode::Node(_) | CliErrorCode::Own(_) => error,
         })?;
         self.was_put = true;
