@@ -65,6 +65,35 @@ halt_after_a() {
     lists '^rollout web is complete'
 }
 
+@test "wait rollout waits for a process, and fails without one" {
+    start_machines a
+    stop_machine a
+    eventually lists 'no running process'
+    expect 1 env -u DISTDB_TIMEOUT "$bin/distdbctl" wait rollout web
+    [[ $stderr == *'rollout web has no running process'* ]]
+    [ "$(ctl rollout web -o json | jq -r .state)" = unknown ]
+    ctl put app/V 2
+    expect 1 ctl wait rollout web --timeout 1s
+    job wait rollout web
+    waiter=$helper
+    eventually grep -q 'waiting for the first' said
+    start_machine a
+    wait "$waiter"
+    runs_with a '1 1 2'
+}
+
+@test "wait rollout fails once the last process has ended" {
+    CHECK_TIMEOUT=1h start_machines a
+    touch hold.2
+    ctl put app/V 2
+    eventually runs_with a '1 2'
+    background env -u DISTDB_TIMEOUT "$bin/distdbctl" wait rollout web 2>said
+    stop_machine a
+    code=0
+    wait "$helper" || code=$?
+    [[ $code == 1 && $(<said) == *'no running process'* ]]
+}
+
 @test "wait rollout fails if the revert halts" {
     CHECK_TIMEOUT=$((3 * slowness))s halt_after_a
     touch crash.1

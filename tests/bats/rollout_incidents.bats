@@ -199,7 +199,8 @@ complete() {
     stop_machine b
     expect 0 ctl revert app/V "$first"
     [[ $stderr == *'warning: rollout web is halted'* ]]
-    complete
+    expect 1 ctl wait rollout web --timeout "${slowness}s"
+    [[ $stderr == *'has no running process'* ]]
     [[ $(ctl explain) != *rollout* ]]
 }
 

@@ -22,7 +22,7 @@ use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
 use crate::term::output::CliOutputStreams;
 
-/// The interval at which `wait rollout` polls for a rollout that does not exist yet.
+/// The interval at which `wait rollout` polls for a rollout that has no process yet.
 const APPEARANCE_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, ClapArgs)]
@@ -67,13 +67,16 @@ pub(crate) fn wait(
     reader.warn_of_prefixes(output);
     if !reader.has_prefix() {
         let report = reader.read(true)?;
-        return Err(report.halt_error().unwrap_or_else(|| report.unknown_prefix_error()));
+        return Err(report.halt_error().unwrap_or_else(|| report.no_process_error()));
     }
     let mut changes = KeyChangeWatcher::new(globals, reader.to_watch()?)?;
     let signals = UnixSignalReader::catch()?;
     let mut printed = BTreeSet::new();
+    // When a process was last seen, or else when the wait began.
+    let mut process_seen_at = began;
     loop {
-        let is_late = give_up_at.is_some_and(|at| at <= Instant::now());
+        let now = Instant::now();
+        let is_late = give_up_at.is_some_and(|at| at <= now);
         let pause = match reader.read(is_late) {
             Ok(report) => {
                 changes.outage.end();
@@ -89,6 +92,11 @@ pub(crate) fn wait(
                     let text = TextOutput::plain(report.summary());
                     return output.answer(&CommandOutput::new(text, report));
                 }
+                if report.state != RolloutProgress::Unknown {
+                    process_seen_at = now;
+                } else if is_late || now >= process_seen_at + globals.timeout {
+                    return Err(report.no_process_error());
+                }
                 if is_late {
                     let message = format!("timed out: {}", report.summary());
                     return Err(CliError::new(LocalErrorCode::WaitedInVain, message));
@@ -98,6 +106,8 @@ pub(crate) fn wait(
             Err(error) if is_late => return Err(error),
             Err(error) => {
                 changes.tolerate(error, output)?;
+                // After an outage, the processes need time to list themselves again.
+                process_seen_at = Instant::now();
                 LOCK_POLL
             }
         };
@@ -109,8 +119,8 @@ pub(crate) fn wait(
     }
 }
 
-/// Waits until the rollout `name` exists, and it is known which key prefix it rolls out. Gives up
-/// at `until`, so that a mistyped name does not wait for ever.
+/// Waits until the rollout `name` has a process, which names the key prefix that it rolls out, or
+/// a failure. Gives up at `until`, so that a mistyped name does not wait for ever.
 fn await_appearance(
     globals: &GlobalFlags,
     name: &str,
@@ -123,9 +133,12 @@ fn await_appearance(
     loop {
         let outcome = RolloutReader::open(&mut client, name);
         let is_in_time = Instant::now() + APPEARANCE_POLL < until;
+        let is_absent = match &outcome {
+            Ok(reader) => !reader.has_process_or_failure(),
+            Err(error) => error.exit() == CliExitCode::NO,
+        };
         match outcome {
-            Ok(reader) if !reader.has_prefix() && is_in_time => {}
-            Err(error) if error.exit() == CliExitCode::NO && is_in_time => {
+            _ if is_absent && is_in_time => {
                 if !std::mem::replace(&mut is_announced, true) {
                     output.note(&format!("waiting for the first exec --rollout {name}"));
                 }

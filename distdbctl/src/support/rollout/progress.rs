@@ -1,9 +1,9 @@
 //! Decides whether a rollout is complete, for `rollout` and `wait rollout`.
 //!
-//! A rollout is complete if `good` is the current state, no process holds or awaits the lock, and
-//! every listed process runs the current state. A sick process may never get there. It is
-//! *excused*, which means ignored, once the lock has been free for so long that the process would
-//! have queued for it.
+//! A rollout is complete if `good` is the current state, no process holds or awaits the lock, some
+//! process is listed, and every listed process runs the current state. A sick process may never get
+//! there. It is *excused*, which means ignored, once the lock has been free for so long that the
+//! process would have queued for it.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -34,8 +34,7 @@ pub(crate) enum RolloutProgress {
     Halted,
     Running,
     Complete,
-    /// The progress is unknown, because all of the rollout's processes run distdb 0.5.0, which does
-    /// not store which prefix is rolled out.
+    /// No process of the rollout is running, so nothing shows whether the current keys work.
     Unknown,
 }
 
@@ -134,6 +133,8 @@ impl ProgressTracker {
             .is_some_and(|since| lagging().count() == 0 || now.since(since) >= QUEUE_TIME);
         let progress = if halt.is_some() {
             RolloutProgress::Halted
+        } else if self.processes.is_empty() && view.lock.is_idle() {
+            RolloutProgress::Unknown
         } else if is_complete {
             RolloutProgress::Complete
         } else {

@@ -66,6 +66,8 @@ pub(super) struct RolloutReader {
     /// For each key prefix that is rolled out: a reader of the rollout's state in the cluster, and
     /// the tracker of its progress.
     stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
+    /// Whether any process was listed when this reader was opened.
+    had_process: bool,
     opened_at: Instant,
 }
 
@@ -95,7 +97,8 @@ impl RolloutReader {
         let first_records = RolloutRecords { good, trying, failed };
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
         let mut prefixes: BTreeSet<_> = processes.filter_map(|report| report.runs.prefix).collect();
-        if prefixes.is_empty() {
+        let had_process = !prefixes.is_empty();
+        if !had_process {
             // No running process has reported which key prefix it uses. Fall back to the rollout's
             // progress records, which also name the prefix. A record imported from another cluster
             // will do: its revision is meaningless here, but its prefix is right.
@@ -112,7 +115,18 @@ impl RolloutReader {
             let tracker = ProgressTracker::new(RolloutObserver::new(hello.cluster));
             stores.insert(prefix, (store, tracker));
         }
-        Ok(Self { name: name.to_owned(), first_records, stores, opened_at: Instant::now() })
+        Ok(Self {
+            name: name.to_owned(),
+            first_records,
+            stores,
+            had_process,
+            opened_at: Instant::now(),
+        })
+    }
+
+    /// Whether the rollout had a process or a failure to report when this reader was opened.
+    pub(super) fn has_process_or_failure(&self) -> bool {
+        self.had_process || self.first_records.failed.is_some()
     }
 
     pub(super) fn has_prefix(&self) -> bool {
@@ -205,7 +219,7 @@ impl RolloutReport {
                 format!("rollout {name} is halted: {}; {good}", failure.unwrap_or_default())
             }
             RolloutProgress::Unknown => {
-                format!("rollout {name} has no process of 0.6.0 or later; {good}{trying}")
+                format!("rollout {name} has no running process; {good}")
             }
         }
     }
@@ -248,8 +262,8 @@ impl RolloutReport {
         Some(CliError::new(LocalErrorCode::Halted, failed.describe_halt(&self.name)))
     }
 
-    pub(super) fn unknown_prefix_error(&self) -> CliError {
-        let failure = Failure::new(ErrorCode::Version, self.summary());
-        failure.with_hint("only those record their prefix; restart one with this version").into()
+    pub(super) fn no_process_error(&self) -> CliError {
+        let hint = format!("start the service that runs exec --rollout {}", self.name);
+        Failure::new(ErrorCode::NotFound, self.summary()).with_hint(hint).into()
     }
 }

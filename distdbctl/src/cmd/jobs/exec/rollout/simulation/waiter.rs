@@ -76,6 +76,7 @@ impl SimulatedFleet {
     fn check_completion(&self, waiter: &SimulatedWaiter) {
         let current = self.store.current();
         assert_eq!(self.store.good(), Some(current), "5: wait succeeds before good has moved");
+        assert!(!self.store.reports.is_empty(), "5: wait succeeds without any process");
         assert!(self.store.claims.is_empty(), "5: wait succeeds while the lock is wanted");
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
