@@ -33,6 +33,9 @@
 //!    advance, as a kill of the whole systemd unit leaves no process to count it. A clean stop
 //!    resets the count. So does a minute without a crash, except for the state being rolled out.
 //! 8. **A replaced cluster's** [records][old] count as absent, and its revisions are forgotten.
+//! 9. **An OOM kill** in the cgroup of `exec` fails a turn, or a state that is not yet good, as an
+//!    exit of the command does. Unless a stop follows, as it does under systemd, two kinds of kill
+//!    are ignored: those in the turn of a sick process, and those that the previous run had too.
 //!
 //! ```text
 //!  process                                       cluster
@@ -59,6 +62,7 @@
 //! - Processes whose turn for a state has passed keep that state when it fails elsewhere.
 //! - A process that has lost its lock looks dead, so a turn for a newer state may overlap its own.
 //! - An exit after a turn is recorded only if the cluster is reachable within a few seconds.
+//! - An OOM kill of another program in the same cgroup is blamed on the command.
 //! - Crashes are counted only within one boot and one pid namespace, so kills of a whole container
 //!   are not counted.
 //! - The cluster's id is checked before a write, not atomically with it. A write that is being
@@ -69,6 +73,7 @@ mod crashes;
 mod health;
 mod machine;
 mod messages;
+mod oom_counter;
 mod reporter;
 #[cfg(test)]
 mod simulation;
@@ -92,6 +97,7 @@ use crate::cmd::jobs::exec::command::{RESTARTING, RestartableCommand};
 use crate::cmd::jobs::exec::rollout::health::HealthLimits;
 use crate::cmd::jobs::exec::rollout::machine::{LEAVE_MAX, RolloutMachine, RolloutSettings};
 use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, StoreRequest};
+use crate::cmd::jobs::exec::rollout::oom_counter::OomKillCounter;
 use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
 use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread, RequestServer};
 use crate::process::check::RunningCheck;
@@ -140,6 +146,7 @@ pub(super) fn run(
     let bell = EventBell::new()?;
     let signals = UnixSignalReader::catch()?;
     signals::catch_for_command();
+    let oom_kills = OomKillCounter::open();
     let command = RestartableCommand::start(args, variables, signals, output)?;
 
     let style = output.style();
@@ -156,6 +163,7 @@ pub(super) fn run(
         args,
         output,
         command,
+        oom_kills,
         has_reported_signal: false,
         has_reported_exit: false,
         start_error: None,
@@ -188,6 +196,7 @@ struct RolloutDriver<'a> {
     args: &'a ExecArgs,
     output: &'a CliOutputStreams,
     command: RestartableCommand<'a>,
+    oom_kills: OomKillCounter,
     has_reported_signal: bool,
     has_reported_exit: bool,
     /// The error of the last restart, if the command could not be started.
@@ -266,6 +275,9 @@ impl RolloutDriver<'_> {
             self.cancel_check();
             return Some(RolloutEvent::Signalled);
         }
+        if !self.has_reported_exit && self.oom_kills.take_rise() {
+            return Some(RolloutEvent::OomKill);
+        }
         if let Some(exit) = self.command.exit().filter(|_| !self.has_reported_exit) {
             self.has_reported_exit = true;
             self.cancel_check();
@@ -312,6 +324,8 @@ impl RolloutDriver<'_> {
         let variables = state.variables.clone().expect("a command gets valid variables");
         self.cancel_check();
         self.command.stop();
+        // An OOM kill during the stop is not the fault of the next run.
+        self.oom_kills.take_rise();
         let outcome = self.command.restart(variables);
         if outcome == Ok(true) {
             self.outcomes.push_back(RolloutEvent::Restarted);

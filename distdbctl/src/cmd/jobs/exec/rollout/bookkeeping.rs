@@ -36,7 +36,8 @@ pub(super) enum TurnResult {
     Harmless,
     /// The command failed with the new settings, so the process rolls back to the `previous` ones.
     Failed { why: String, previous: Box<PrefixState> },
-    /// The restart with the new settings was accepted as a success, but the command exited later.
+    /// The restart with the new settings was accepted as a success, but the command exited later,
+    /// or the kernel killed one of its processes for lack of memory.
     ExitedLater { why: String },
 }
 

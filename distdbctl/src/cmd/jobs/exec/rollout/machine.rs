@@ -1,6 +1,7 @@
 //! The state machine of one `exec --rollout` process: events in, actions out, and no IO. It
 //! implements the [rules](super) of a rollout.
 
+mod endings;
 mod notes;
 mod phases;
 
@@ -8,7 +9,6 @@ use std::mem;
 use std::time::Duration;
 
 use common::time::Time;
-use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::{KEPT, usable};
 use crate::cmd::jobs::exec::rollout::bookkeeping::{self, ProcessFacts, RolloutTurn, TurnResult};
@@ -23,7 +23,6 @@ use crate::support::rollout::records::{CrashCount, PrefixState, ProcessReport, R
 use crate::support::rollout::view::RolloutView;
 use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
 
 /// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
@@ -65,6 +64,10 @@ pub(super) struct RolloutMachine {
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
+    /// Whether the kernel has killed a process for lack of memory during this run of the command.
+    has_oom_kill: bool,
+    /// Whether the kernel killed a process for lack of memory during the command's previous run.
+    had_oom_kill: bool,
     /// An exit of the command before this time counts as a failed startup. It is `None` until the
     /// command's health is first known, and any exit counts then.
     start_ends_at: Option<Time>,
@@ -102,6 +105,8 @@ impl RolloutMachine {
             command: CommandPhase::Running,
             health: CommandHealth::new(settings.limits, now),
             crashes: CrashCounter::new(crashes, now),
+            has_oom_kill: false,
+            had_oom_kill: false,
             start_ends_at: None,
             signalled_at: None,
             phase: TurnPhase::Idle,
@@ -145,6 +150,7 @@ impl RolloutMachine {
             RolloutEvent::Checked(outcome) => self.on_checked(now, outcome),
             RolloutEvent::Restarted => self.on_restarted(now),
             RolloutEvent::Refused(why) => self.on_refused(now, why),
+            RolloutEvent::OomKill => self.on_oom_kill(now),
             RolloutEvent::Signalled => self.on_signalled(now),
             RolloutEvent::Exited(code, why) => self.on_exited(now, code, why),
         }
@@ -443,6 +449,7 @@ impl RolloutMachine {
     fn on_restarted(&mut self, now: Time) {
         self.command = CommandPhase::Running;
         self.health = CommandHealth::new(self.settings.limits, now);
+        self.had_oom_kill = mem::take(&mut self.has_oom_kill);
     }
 
     fn on_refused(&mut self, now: Time, why: String) {
@@ -507,7 +514,7 @@ impl RolloutMachine {
     }
 
     /// Returns the deadline for the command's exit code, if a stop signal came while trying new
-    /// settings. systemd also sends that signal after an OOM kill, which only the exit code shows.
+    /// settings. systemd also sends it after an OOM kill, which may show only in the exit code.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -574,94 +581,6 @@ impl RolloutMachine {
             self.unrecorded = Some(UnrecordedResult { turn, result, is_sent: false });
         }
         self.look_by(now);
-    }
-
-    fn on_signalled(&mut self, now: Time) {
-        self.signalled_at.get_or_insert(now);
-        self.withdraw(now);
-    }
-
-    fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
-        let is_signalled = self.signalled_at.is_some();
-        // After a stop signal, only death by SIGKILL is a failure, as it may be an OOM kill. Ignore
-        // it while `exec` is restarting the command, because `exec` may have sent it.
-        let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
-            && self.command == CommandPhase::Running;
-        let is_failure = !is_signalled || was_killed;
-        let has_passed_turn = self.own_turn.as_ref().is_some_and(RolloutTurn::is_counted);
-        if matches!(self.phase, TurnPhase::Trying(_)) {
-            if !is_signalled {
-                return self.go_back(now, why);
-            } else if is_failure {
-                self.fail_turn(now, why);
-            } else {
-                self.conclude(now, self.running_turn(), TurnResult::Harmless);
-            }
-        } else {
-            self.withdraw(now);
-            let pending = self.unrecorded.as_ref().map(|pending| pending.turn.token);
-            if let Some(turn) = self.own_turn.take()
-                && is_failure
-                && !turn.was_looping
-                && pending.is_none_or(|token| token == turn.token)
-            {
-                self.record(now, turn, TurnResult::ExitedLater { why });
-            }
-        }
-        let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
-        // After a crash loop, the command is started with the newest settings as a repair. If those
-        // fail too, the crash count is reset below, so the next start uses the `good` ones.
-        let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        // Exit code 0 counts as a crash only during startup. Later, it means that the command has
-        // finished its work, for example after a maximum number of jobs.
-        let has_crashed = is_failure && (code != CliExitCode::DONE || is_at_start);
-        if has_passed_turn || !has_crashed || is_no_repair {
-            self.reset_crashes();
-        }
-        // If the command failed at startup, prepare to retry it with the newest settings. Don't
-        // retry after exit code 0: the command may have done its work, and must not run twice.
-        if is_at_start && !is_signalled && code != CliExitCode::DONE {
-            self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
-            self.look_by(now);
-            return;
-        }
-        if has_crashed && self.view.is_good(&self.own) {
-            let mut count = self.crashes.one_more(self.view.good.as_ref().unwrap_or(&self.own));
-            if is_at_start {
-                count.crashes = CrashCount::LOOP;
-            }
-            self.actions.push(RolloutAction::CountCrashes(Some(count)));
-        }
-        self.command = CommandPhase::Exited(now + LEAVE_MAX);
-    }
-
-    /// After a failed startup, restarts the command with the newest settings, which may be a fix.
-    /// The command is down and `exec` is about to exit, so there is no time to queue for the lock.
-    fn repair_start(&mut self, now: Time) {
-        if !self.may_take_current() || self.signalled_at.is_some() {
-            self.command = CommandPhase::Exited(now);
-            return;
-        }
-        let revision = self.own.to_record().describe_revision();
-        self.note(format!("{revision} fails here; using the current keys"));
-        self.own = self.view.current.clone();
-        self.was_own_good = false;
-        self.start_ends_at = Some(now);
-        self.command = CommandPhase::Restarting;
-        self.actions.push(RolloutAction::Restart(self.own.clone()));
-    }
-
-    fn advance_exit(&mut self, now: Time) {
-        if let CommandPhase::AwaitingRepair(until) = self.command
-            && (now >= until || self.signalled_at.is_some())
-        {
-            self.repair_start(now);
-        }
-        if let CommandPhase::Exited(until) = self.command
-            && (now >= until || self.unrecorded.is_none())
-        {
-            self.actions.push(RolloutAction::Exit);
-        }
     }
 
     fn check_at(&self) -> Option<Time> {

@@ -29,6 +29,9 @@ pub(super) enum RolloutEvent {
     /// The command could not be started with the new settings, for this reason. The running command
     /// was therefore not stopped.
     Refused(String),
+    /// The kernel has killed a process in the cgroup of `exec` for lack of memory, since the
+    /// command was last started. If that has caused the command's exit, this event comes first.
+    OomKill,
     /// `exec` has received a stop signal, and has forwarded it to the user's command.
     Signalled,
     /// The command has exited or could not be started: its exit code, and a message for the user.

@@ -23,6 +23,8 @@
 //! 7. **Records of an earlier cluster are ignored.** After the cluster was rebuilt, imported or
 //!    restored, commands start, and no process writes a revision of the earlier cluster.
 //! 8. **`good` moves back one step at most,** to the state that it named just before.
+//! 9. **An OOM kill of a worker is a failure** in the sense of property 1, however the command ends
+//!    afterwards. Kills that the command survives, as it did with its previous state, halt nothing.
 //!
 //! `FIRST_SEED` and `TEST_SEEDS` choose the seeds, and `SHOW_EVENTS=1` prints every step.
 
@@ -52,6 +54,7 @@ fn rollouts_keep_their_properties() {
         fleet.repair();
         fleet.return_after_absence();
         fleet.repair_crash_loop();
+        fleet.exhaust_memory();
         fleet.kill_units();
     }
 }

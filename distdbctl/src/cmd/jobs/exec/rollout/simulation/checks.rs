@@ -95,6 +95,10 @@ pub(super) struct ObservedProcess {
     needless_checks: u32,
     /// The last settings with which the command's health check kept passing for `--min-healthy`.
     proven: Option<ModelSettings>,
+    /// Whether a worker was killed for lack of memory in this run of the command, and in the run
+    /// before it.
+    has_lost_worker: bool,
+    had_lost_worker: bool,
 }
 
 impl ObservedProcess {
@@ -102,6 +106,7 @@ impl ObservedProcess {
         self.is_sick = false;
         self.passing_since = None;
         self.needless_checks = 0;
+        self.had_lost_worker = std::mem::take(&mut self.has_lost_worker);
     }
 }
 
@@ -207,6 +212,18 @@ impl SimulatedFleet {
             && !observed.has_looped
         {
             observed.failure = Some((settings, now));
+        }
+    }
+
+    pub(super) fn on_worker_killed(&mut self, at: usize) {
+        let process = self.machines[at].process.as_mut().unwrap();
+        let observed = &mut process.observed;
+        observed.has_lost_worker = true;
+        let is_chronic = observed.had_lost_worker && !self.does_oom_kill_stop_unit;
+        let is_on_trial = observed.turn == Some((process.settings, true))
+            && !self.checker.once_good.contains(&process.settings);
+        if is_on_trial && !is_chronic && !observed.has_looped {
+            observed.failure = Some((process.settings, self.now));
         }
     }
 
@@ -399,7 +416,9 @@ impl SimulatedFleet {
         for (at, machine) in self.machines.iter_mut().enumerate() {
             let Some(process) = &mut machine.process else { continue };
             let Some((settings, since)) = process.observed.failure else { continue };
-            let is_late_exit = process.run.is_none() && self.store.good() == Some(settings);
+            let has_failed_after_turn = process.run.is_none()
+                || process.observed.has_lost_worker && process.settings == settings;
+            let is_late_exit = has_failed_after_turn && self.store.good() == Some(settings);
             if self.store.is_failed_current() || self.store.current() != settings || is_late_exit {
                 process.observed.failure = None;
             } else {

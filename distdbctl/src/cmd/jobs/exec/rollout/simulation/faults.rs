@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::cmd::jobs::exec::rollout::messages::RolloutEvent;
 use crate::cmd::jobs::exec::rollout::simulation::fleet::{
-    KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine, UNIT_KILLED,
+    KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine, UNIT_KILLED, WORKER_KILLED,
 };
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
 use crate::support::rollout::records::RolloutRecords;
@@ -26,6 +26,8 @@ pub(super) enum ServiceBehavior {
     Exits(Duration, u8),
     /// This long after the service's start, its whole systemd unit is killed, including `exec`.
     KillsUnit(Duration),
+    /// This long after the service's start, the kernel kills a worker for lack of memory.
+    LosesWorker(Duration),
     FailsCheckUntil(Time),
     ExitsUntil(Time),
     CannotStart,
@@ -98,6 +100,39 @@ impl SimulatedFleet {
         self.check_all_repaired();
     }
 
+    /// Rolls out settings with which a worker is killed for lack of memory, and then a repair. In
+    /// some runs, all services have survived such a kill before, so the change is not to blame.
+    pub(super) fn exhaust_memory(&mut self) {
+        let is_chronic = !self.does_oom_kill_stop_unit && self.rng.random_bool(0.5);
+        if is_chronic {
+            for at in 0..self.machines.len() {
+                if self.machines[at].process.is_some() {
+                    self.kill_worker(at);
+                }
+            }
+        }
+        let lifetime = self.up_to(10_000);
+        self.change_to(ServiceBehavior::LosesWorker(lifetime));
+        self.let_all_take_turns();
+        assert!(!is_chronic || !self.store.is_halted(), "9: chronic OOM kills halt a change");
+        self.change_to(ServiceBehavior::Works);
+        self.let_all_take_turns();
+        self.check_all_repaired();
+    }
+
+    /// Lets the kernel kill a worker for lack of memory. If systemd then stops the unit, `exec` may
+    /// notice the kill before or after the stop signal.
+    pub(super) fn kill_worker(&mut self, at: usize) {
+        if self.does_oom_kill_stop_unit && self.rng.random_bool(0.7) {
+            self.stop_cleanly(at);
+        }
+        self.on_worker_killed(at);
+        self.step(at, RolloutEvent::OomKill);
+        if self.does_oom_kill_stop_unit {
+            self.stop_cleanly(at);
+        }
+    }
+
     /// Rolls out fatal settings: some time after a service starts with them, its whole systemd unit
     /// is killed. Checks that the rollout still ends, rather than restarting the machines for ever.
     pub(super) fn kill_units(&mut self) {
@@ -153,7 +188,7 @@ impl SimulatedFleet {
         let late = self.up_to(FAULT_MS_MAX);
         let current = self.store.current();
         let code = [0, 1, 3][self.rng.random_range(..3_usize)];
-        match self.rng.random_range(0..25) {
+        match self.rng.random_range(0..27) {
             0..4 => self.change_to(ServiceBehavior::Works),
             4..6 => self.change_to(ServiceBehavior::FailsCheck),
             6 => self.change_to(ServiceBehavior::Exits(early, code)),
@@ -180,6 +215,8 @@ impl SimulatedFleet {
             21 => self.rebuild_cluster(false),
             22 => self.rebuild_cluster(true),
             23 => self.restore_cluster(),
+            24 => self.change_to(ServiceBehavior::LosesWorker(early)),
+            25 => self.change_to(ServiceBehavior::LosesWorker(late)),
             _ => {
                 self.show("compaction");
                 self.store.compact();
@@ -274,6 +311,7 @@ impl SimulatedFleet {
         match self.behaviors[settings.value] {
             ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
             ServiceBehavior::KillsUnit(lifetime) => Some((lifetime, UNIT_KILLED)),
+            ServiceBehavior::LosesWorker(lifetime) => Some((lifetime, WORKER_KILLED)),
             ServiceBehavior::ExitsUntil(end) => (self.now < end).then(|| (self.up_to(500), 1)),
             ServiceBehavior::CannotStart => Some((Duration::ZERO, 127)),
             ServiceBehavior::Works
@@ -290,6 +328,7 @@ impl SimulatedFleet {
             ServiceBehavior::Works
             | ServiceBehavior::Exits(..)
             | ServiceBehavior::KillsUnit(_)
+            | ServiceBehavior::LosesWorker(_)
             | ServiceBehavior::ExitsUntil(_)
             | ServiceBehavior::CannotStart
             | ServiceBehavior::Invalid => true,
@@ -305,6 +344,7 @@ impl SimulatedFleet {
             self.behaviors[settings.value],
             ServiceBehavior::Exits(..)
                 | ServiceBehavior::KillsUnit(_)
+                | ServiceBehavior::LosesWorker(_)
                 | ServiceBehavior::CannotStart
                 | ServiceBehavior::Invalid
         )

@@ -35,6 +35,8 @@ pub(super) const REPORT_TTL: Duration = Duration::from_secs(15);
 pub(super) const KILLED: u8 = 137;
 /// A pseudo exit code for a kill of the whole systemd unit, which `exec` can't observe.
 pub(super) const UNIT_KILLED: u8 = u8::MAX;
+/// A pseudo exit code for an OOM kill of a worker, which the command itself survives.
+pub(super) const WORKER_KILLED: u8 = u8::MAX - 1;
 
 /// A scheduled event of the simulation that concerns one machine.
 #[derive(Debug)]
@@ -99,6 +101,8 @@ pub(super) struct SimulatedFleet {
     pub(super) exhausting: Option<ModelSettings>,
     /// The exit code of commands in the crash loop scenario.
     pub(super) crash_code: u8,
+    /// Whether systemd stops a unit after an OOM kill in it, as it does by default.
+    pub(super) does_oom_kill_stop_unit: bool,
     /// Whether a check hangs until its timeout while the dependency is down.
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
@@ -126,6 +130,7 @@ impl SimulatedFleet {
         let count = pick(&[1, 2, 2, 3, 3, 4, 6, 9, 20]);
         let crash_code = u8::try_from(pick(&[0, 1])).unwrap();
         let do_checks_hang = pick(&[0, 0, 1]) == 1;
+        let does_oom_kill_stop_unit = pick(&[0, 1]) == 1;
         let mut fleet = Self {
             rng,
             now: Time::default(),
@@ -136,6 +141,7 @@ impl SimulatedFleet {
             dependency_down_until: Time::default(),
             exhausting: None,
             crash_code,
+            does_oom_kill_stop_unit,
             do_checks_hang,
             backup: None,
             waiter: None,
@@ -406,6 +412,9 @@ impl SimulatedFleet {
     fn exit(&mut self, at: usize, code: u8) {
         if code == UNIT_KILLED {
             return self.end_process(at, RESTART_PAUSE);
+        }
+        if code == WORKER_KILLED {
+            return self.kill_worker(at);
         }
         // After an OOM kill, systemd stops the unit.
         if code == KILLED && !self.process(at).is_signalled {
