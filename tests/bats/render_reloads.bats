@@ -84,3 +84,54 @@ cpu_ticks() {
     echo "$ticks ticks"
     [ "$ticks" -lt 100 ]
 }
+
+# Each case takes 30 s, so they run side by side.
+@test "a hung check or reload is stopped after 30 s, but only for newer content" {
+    start_single
+    for key in a same late; do ctl put $key 1; done
+    for key in same late; do echo "{{$key}}" >$key.template; done
+    cp same.template hup.template
+    hang='! grep -qx 1 "$DISTDB_FILE" || { echo >>hung; exec tail -f /dev/null; }'
+    began=$SECONDS
+    job render same.template same --reload 'echo >>hung; exec flock -F held tail -f /dev/null'
+    same=$helper
+    job render hup.template hup --reload "$hang"
+    hup=$helper
+    job render late.template late --reload "$hang"
+    job render same.template once --once --reload "$hang"
+    once=$helper
+    job render template reloaded --reload "$hang; cat reloaded >>reloads"
+    job render template checked --check "$hang"
+    eventually has_lines hung 6
+    ctl put a 2
+    ctl put same 1
+    WAIT_SECONDS_MAX=$((30 + WAIT_SECONDS_MAX)) eventually has reloads 2
+    [ $((SECONDS - began)) -ge 30 ]
+    eventually has checked 2
+
+    ctl put late 2
+    eventually has late 2
+    echo new >hup.template
+    kill -HUP "$hup"
+    eventually has hup new
+    [ "$(grep -c 'timed out, and newer content is waiting' said)" = 4 ]
+    kill -0 "$once"
+    refute flock -n held true
+    # A stop signal still reaches an overdue reload.
+    kill "$same"
+    eventually flock -n held true
+}
+
+@test "an interrupted check or reload is not done, even if it exits with 0" {
+    start_single
+    ctl put a 1
+    for hook in check reload; do
+        job render template file "--$hook" "trap 'exit 0' TERM; touch $hook; tail -f /dev/null & wait"
+        eventually test -e $hook
+        kill "$helper"
+        refute wait "$helper"
+        [[ $hook == reload || ! -e file ]]
+    done
+    ctl render template file --once --reload 'touch reloaded'
+    [ -e reloaded ]
+}

@@ -117,13 +117,13 @@ impl<'a> ChildCommandRunner<'a> {
     }
 
     /// Runs the command line `words` once, instead of the command that this runner was created
-    /// with. Stops it if it runs longer than `limit` allows.
+    /// with. Stops it, and returns `None`, if it runs longer than `limit` allows.
     pub(crate) fn run_with_limit(
         &self,
         words: &[OsString],
         variables: &[(&str, impl AsRef<OsStr>)],
-        limit: CommandTimeLimit,
-    ) -> Result<CliExitCode, CliError> {
+        limit: CommandTimeLimit<'_>,
+    ) -> Result<Option<CliExitCode>, CliError> {
         let mut hook = self.start(words, ChildSetup::new(self.style), variables, Stdio::null())?;
         Ok(limit.enforce(&mut hook, &CliOutputStreams::with_style(self.style)))
     }

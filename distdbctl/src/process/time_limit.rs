@@ -1,4 +1,4 @@
-//! Warns of a hook of `render` that hangs, and stops it if the user has set a time limit.
+//! Warns of a hook of `render` that hangs, and stops it at its time limit.
 
 use std::time::{Duration, Instant};
 
@@ -15,54 +15,51 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 /// disk or belongs to another user.
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
-/// The exit code for a check or reload command of `render` that has timed out. timeout(1) uses the
-/// same.
-const TIMED_OUT: i32 = 124;
+/// How often `render` looks for newer content while an overdue check or reload command runs.
+const NEWER_CONTENT_POLL: Duration = Duration::from_millis(500);
 
 /// The time limit for one run of the `--check` or `--reload` command of `render`.
-#[derive(Debug)]
-pub(crate) struct CommandTimeLimit {
+pub(crate) struct CommandTimeLimit<'a> {
     /// The hook's name in messages, such as "the reload".
-    hook_name: &'static str,
-    /// When to warn that the hook is slow; `None` once the warning was printed.
-    warn_at: Option<Instant>,
-    /// When to stop the hook; `None` without `--command-timeout`.
-    stop_at: Option<Instant>,
+    pub(crate) hook_name: &'static str,
+    pub(crate) duration: Duration,
+    /// With this function, a hook that has run for `duration` is stopped only once the function
+    /// says that newer content is waiting for the hook's end.
+    pub(crate) is_newer_waiting: Option<&'a mut dyn FnMut() -> bool>,
 }
 
-impl CommandTimeLimit {
-    pub(crate) fn begin(hook_name: &'static str, timeout: Option<Duration>) -> Self {
-        let now = Instant::now();
-        let stop_at = timeout.map(|timeout| now + timeout);
-        Self { hook_name, warn_at: Some(now + WARN_AFTER), stop_at }
-    }
-
-    /// Waits for `hook` within this limit, and returns its exit code.
+impl CommandTimeLimit<'_> {
+    /// Waits for `hook` within this limit. Returns its exit code, or `None` if it was stopped.
     pub(super) fn enforce(
-        mut self,
+        self,
         hook: &mut DirectCommand,
         output: &CliOutputStreams,
-    ) -> CliExitCode {
-        let hook_name = self.hook_name;
-        loop {
-            let wake_at = self.warn_at.into_iter().chain(self.stop_at).min();
-            if let Some(exit) = hook.wait_for_end(wake_at) {
-                return exit;
-            }
-            let now = Instant::now();
-            if self.warn_at.take_if(|at| *at <= now).is_some() {
-                let seconds = WARN_AFTER.as_secs();
-                output.note(&format!(
-                    "warning: {hook_name} is still running after {seconds}s, and changes wait for \
-                     it (--command-timeout sets the limit)"
-                ));
-            }
-            if self.stop_at.is_some_and(|at| at <= now) {
-                output.note(&format!("{hook_name} has timed out; stopping it"));
-                hook.stop(KILL_AFTER);
-                hook.wait_for_end(Some(now + KILL_AFTER * 2));
-                return CliExitCode::of_code(Some(TIMED_OUT));
+    ) -> Option<CliExitCode> {
+        let Self { hook_name, duration, is_newer_waiting } = self;
+        let began = Instant::now();
+        if duration > WARN_AFTER && hook.wait_for_end(Some(began + WARN_AFTER)).is_none() {
+            let seconds = WARN_AFTER.as_secs();
+            output.note(&format!(
+                "warning: {hook_name} is still running after {seconds}s, and changes wait for it \
+                 (--command-timeout sets the limit)"
+            ));
+        }
+        let mut exit = hook.wait_for_end(Some(began + duration));
+        let mut cause = "";
+        if let Some(is_newer_waiting) = is_newer_waiting {
+            cause = ", and newer content is waiting (--command-timeout sets the limit)";
+            let mut is_outdated = false;
+            while exit.is_none() && !is_outdated {
+                is_outdated = is_newer_waiting();
+                let pause = if is_outdated { Duration::ZERO } else { NEWER_CONTENT_POLL };
+                exit = hook.wait_for_end(Some(Instant::now() + pause));
             }
         }
+        if exit.is_none() {
+            output.note(&format!("{hook_name} has timed out{cause}; stopping it"));
+            hook.stop(KILL_AFTER);
+            hook.wait_for_end(Some(Instant::now() + KILL_AFTER * 2));
+        }
+        exit
     }
 }

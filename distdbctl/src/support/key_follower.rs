@@ -134,6 +134,14 @@ impl KeyFollower {
         }
     }
 
+    /// Whether the watched keys may have changed, so that the caller should read them again. It
+    /// does not wait for a change, reports no outages and handles no signals.
+    pub(crate) fn take_change(&mut self) -> Result<bool, CliError> {
+        let observe = &mut |event: &_| self.log.on_event(event);
+        let has_changed = self.changes.wait_silently_until(Some(Instant::now()), observe)?;
+        Ok(has_changed || self.take_due_catch_up())
+    }
+
     /// Starts a new round of reading, and returns the object to read the keys from. That object
     /// answers from this follower's cache where possible, and otherwise asks the node through
     /// `client`.

@@ -1,23 +1,24 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass gets a snapshot of the keys from a [`KeyFollower`], renders the [`template_file`] with
-//! it, and writes the result to the [`output_file`].
+//! Each pass renders the [`template_file`] with a snapshot of the keys, and writes that [`content`]
+//! to the [`output_file`], which runs the [`hooks`].
 
+mod content;
 mod flags;
+mod hooks;
 mod output_file;
 pub(crate) mod plain_template;
 mod template_file;
 
 use std::time::{Duration, Instant};
 
-use common::ops::request::Request;
-use common::ops::status::Hello;
-
+use crate::cmd::jobs::render::content::RenderContent;
+use crate::cmd::jobs::render::hooks::RenderHooks;
 use crate::cmd::jobs::render::output_file::{RenderOutputFile, RenderWriteOutcome};
 use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::jinja::render_error::RenderError;
 use crate::process::child::{self, ChildCommandRunner};
-use crate::process::signals;
+use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::ChangeWaitOutcome;
 use crate::support::key_follower::KeyFollower;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -40,20 +41,19 @@ pub(crate) fn render(
 ) -> Result<CliExitCode, CliError> {
     // Load the template first. Its path may name an inherited file descriptor, such as `/dev/fd/3`,
     // and `RenderOutputFile::new` closes those.
-    let source = TemplateFile::load(args, output)?;
+    let template = TemplateFile::load(args, output)?;
     let target = RenderOutputFile::new(args)?;
-    let keys = KeyFollower::new(globals, source.selections(), args.first_read)?;
+    let keys = KeyFollower::new(globals, template.selections(), args.first_read)?;
     let shell = child::shell("");
     let runner = ChildCommandRunner::new(&shell, output.style())?;
-    let is_first = true;
+    let signals = runner.signals;
     let mut render_loop = RenderLoop {
         args,
-        source,
+        content: RenderContent::new(args, template, keys, signals),
         target,
-        keys,
-        runner,
-        hello: None,
-        is_first,
+        hooks: RenderHooks::new(runner, args.command_timeout),
+        signals,
+        is_first: true,
         retry: None,
         last_warning: None,
     };
@@ -63,14 +63,10 @@ pub(crate) fn render(
 /// The state that `render` keeps between passes. A pass reads the keys and updates the output file.
 struct RenderLoop<'a> {
     args: &'a RenderArgs,
-    source: TemplateFile,
+    content: RenderContent<'a>,
     target: RenderOutputFile<'a>,
-    keys: KeyFollower,
-    /// Runs the `--check` and `--reload` commands.
-    runner: ChildCommandRunner<'a>,
-    /// The `hello` of the first node that answered. It is kept so that the template's `node`
-    /// variable stays the same after a failover.
-    hello: Option<Hello>,
+    hooks: RenderHooks<'a>,
+    signals: &'static UnixSignalReader,
     /// `true` until `render` has completed its first attempt to update the output file.
     is_first: bool,
     /// After a failed update of the output file: when to retry, and the current backoff.
@@ -81,12 +77,13 @@ struct RenderLoop<'a> {
 
 impl RenderLoop<'_> {
     fn once(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-        let text = self.fill(output).map_err(RenderError::into_cli_error)?;
-        Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
+        let text = self.content.fill(output).map_err(RenderError::into_cli_error)?;
+        let mode = self.content.mode();
+        Ok(match self.target.update(&text, mode, &mut self.hooks, &mut || false, output)? {
             RenderWriteOutcome::Done => CliExitCode::DONE,
             RenderWriteOutcome::ReloadFailed(exit) => exit,
             RenderWriteOutcome::Rejected(exit) => {
-                if let Some(signal) = self.runner.signals.ending() {
+                if let Some(signal) = self.signals.ending() {
                     return Ok(signals::die_of(signal));
                 }
                 output.note(&self.rejection(exit));
@@ -96,20 +93,14 @@ impl RenderLoop<'_> {
     }
 
     fn follow(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-        self.runner.signals.keep_hangups();
+        self.signals.keep_hangups();
         loop {
             let cause = self.wait(output)?;
             if let ChangeWaitOutcome::Interrupted(signal) = cause {
                 return Ok(signals::die_of(signal));
             }
-            let has_hung_up = self.runner.signals.take_hangup();
-            if has_hung_up {
-                self.keys.read_again();
-                if let Err(error) = self.source.load_again(self.args, output) {
-                    output.note(&format!("{error}; the previous template stays in use"));
-                }
-            }
-            let is_restored = self.target.restore(self.source.mode(), output);
+            let has_hung_up = self.content.take_hangup(output);
+            let is_restored = self.target.restore(self.content.mode(), output);
             // Render even without a change if it is time for a retry. Also do the first render at
             // once if the user allows stale data. Normally it waits for the watches to start, which
             // needs a quorum.
@@ -128,11 +119,11 @@ impl RenderLoop<'_> {
     fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
         let look_at = Instant::now() + POLL_INTERVAL;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
-        let cause = self.keys.wait(until, self.runner.signals, output)?;
+        let cause = self.content.wait(until, output)?;
         let latest = Instant::now() + self.args.settle * 10;
         while !self.is_first && cause == ChangeWaitOutcome::Changed && Instant::now() < latest {
             let until = latest.min(Instant::now() + self.args.settle);
-            match self.keys.wait(until, self.runner.signals, output)? {
+            match self.content.wait(until, output)? {
                 ChangeWaitOutcome::Changed => {}
                 ChangeWaitOutcome::Due => break,
                 interrupted @ ChangeWaitOutcome::Interrupted(_) => return Ok(interrupted),
@@ -147,16 +138,19 @@ impl RenderLoop<'_> {
         let pause =
             self.retry.take().map_or(RETRY_PAUSES.0, |(_, pause)| RETRY_PAUSES.1.min(pause * 2));
         let file = self.target.name();
-        let (warning, needs_retry) = match self.fill(output) {
+        let (warning, needs_retry) = match self.content.fill(output) {
             Ok(text) => {
-                let warning = self.deliver(text, output)?;
+                let warning = self.deliver(&text, output)?;
                 let has_failed = warning.is_some();
                 (warning, has_failed)
             }
-            Err(RenderError::Read(error)) => return self.keys.tolerate(error, output),
+            Err(RenderError::Read(error)) => return self.content.tolerate(error, output),
             Err(RenderError::Template(error)) if self.is_first => return Err(error),
             Err(RenderError::Template(error) | RenderError::Data(error)) => {
-                let reloaded = self.target.reload_if_due(&self.runner);
+                let written = self.target.written().map(<[u8]>::to_vec);
+                let is_newer_waiting =
+                    &mut || self.content.has_changed_from(written.as_deref(), output);
+                let reloaded = self.target.reload_if_due(&self.hooks, is_newer_waiting);
                 (Some(format!("{error}; {file} stays as it is")), reloaded != Ok(CliExitCode::DONE))
             }
         };
@@ -169,34 +163,22 @@ impl RenderLoop<'_> {
         Ok(())
     }
 
-    /// Reads the keys and renders the template. The keys that the template used are then watched
-    /// for changes.
-    fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
-        let mut client = self.keys.client();
-        let hello = match self.hello.take() {
-            Some(hello) => hello,
-            None => client.call(&Request::Hello).map_err(RenderError::Read)?,
-        };
-        let hello = self.hello.insert(hello);
-        let snapshot = self.keys.snapshot(client, hello);
-        let (filled, mut snapshot) = self.source.fill(snapshot, &hello.node);
-        if self.is_first && filled.is_ok() {
-            snapshot.note_omitted(output);
-        }
-        if !matches!(filled, Err(RenderError::Read(_))) {
-            self.keys.keep(snapshot);
-        }
-        filled
-    }
-
     /// Runs `--check` on the rendered `text`, writes the output file, and runs `--reload`. Returns
     /// a warning if one of these steps failed, but may succeed on a retry.
     fn deliver(
         &mut self,
-        text: Vec<u8>,
+        text: &[u8],
         output: &mut CliOutputStreams,
     ) -> Result<Option<String>, CliError> {
-        match self.target.update(text, self.source.mode(), &self.runner, output) {
+        let mode = self.content.mode();
+        let notes = CliOutputStreams::with_style(output.style());
+        // Remember the answer, because a pending reload may follow a check that was stopped.
+        let mut is_outdated = false;
+        let is_newer_waiting = &mut || {
+            is_outdated = is_outdated || self.content.has_changed_from(Some(text), &notes);
+            is_outdated
+        };
+        match self.target.update(text, mode, &mut self.hooks, is_newer_waiting, output) {
             Ok(RenderWriteOutcome::Done) => Ok(None),
             Ok(RenderWriteOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
             Ok(RenderWriteOutcome::ReloadFailed(exit)) => {

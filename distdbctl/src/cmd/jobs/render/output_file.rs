@@ -4,11 +4,10 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use crate::cmd::jobs::render::flags::RenderArgs;
-use crate::process::child::{self, ChildCommandRunner};
-use crate::process::time_limit::CommandTimeLimit;
+use crate::cmd::jobs::render::hooks::{NewerContentProbe, RenderHooks};
 use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
@@ -105,31 +104,37 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
+    /// Returns the last text that was written to the output.
+    pub(super) fn written(&self) -> Option<&[u8]> {
+        self.written.as_deref()
+    }
+
     /// Writes the rendered `text` to the output, unless that is up to date or the user's `--check`
     /// command rejects the text. Then runs the `--reload` command if a reload is pending. A new
     /// file gets the permissions `mode`.
     pub(super) fn update(
         &mut self,
-        text: Vec<u8>,
+        text: &[u8],
         mode: u32,
-        runner: &ChildCommandRunner<'_>,
+        hooks: &mut RenderHooks<'_>,
+        is_newer_waiting: NewerContentProbe<'_>,
         output: &mut CliOutputStreams,
     ) -> Result<RenderWriteOutcome, CliError> {
         let verdict = match self.kind {
-            RenderOutputFileKind::File => self.replace(&text, mode, runner)?,
+            RenderOutputFileKind::File => self.replace(text, mode, hooks, is_newer_waiting)?,
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => {
-                self.print(&text, runner, output)?
+                self.print(text, hooks, is_newer_waiting, output)?
             }
         };
         if verdict == CliExitCode::DONE {
-            self.written = Some(text);
+            self.written = Some(text.to_vec());
             self.is_missing();
-        } else if runner.signals.ending().is_some() {
+        } else if hooks.runner.signals.ending().is_some() {
             return Ok(RenderWriteOutcome::Rejected(verdict));
         }
         // Run a pending `--reload` even if `--check` has rejected this text. An earlier text may
         // have been written without a successful reload.
-        Ok(match (verdict, self.reload_if_due(runner)?) {
+        Ok(match (verdict, self.reload_if_due(hooks, is_newer_waiting)?) {
             (CliExitCode::DONE, CliExitCode::DONE) => RenderWriteOutcome::Done,
             (CliExitCode::DONE, reload) => RenderWriteOutcome::ReloadFailed(reload),
             (verdict, _) => RenderWriteOutcome::Rejected(verdict),
@@ -176,14 +181,14 @@ impl<'a> RenderOutputFile<'a> {
     /// none ran.
     pub(super) fn reload_if_due(
         &mut self,
-        runner: &ChildCommandRunner<'_>,
+        hooks: &RenderHooks<'_>,
+        is_newer_waiting: NewerContentProbe<'_>,
     ) -> Result<CliExitCode, CliError> {
         let mark =
             (self.kind == RenderOutputFileKind::File).then(|| reload_marker(&self.args.file));
         let is_due = self.is_reload_due || mark.as_deref().is_some_and(Path::exists);
         let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
-        let limit = CommandTimeLimit::begin("the reload", self.args.command_timeout);
-        let exit = run(line, &self.args.file, limit, runner)?;
+        let exit = hooks.reload(line, &self.args.file, is_newer_waiting)?;
         self.is_reload_due = exit != CliExitCode::DONE;
         self.was_removed_by_reload = self.is_missing();
         // After a successful reload, delete the marker file that says "a reload is pending". It may
@@ -204,7 +209,8 @@ impl<'a> RenderOutputFile<'a> {
         &self,
         text: &[u8],
         mode: u32,
-        runner: &ChildCommandRunner<'_>,
+        hooks: &mut RenderHooks<'_>,
+        is_newer_waiting: NewerContentProbe<'_>,
     ) -> Result<CliExitCode, CliError> {
         let path = &self.args.file;
         let fits = path
@@ -214,7 +220,7 @@ impl<'a> RenderOutputFile<'a> {
             return Ok(CliExitCode::DONE);
         }
         let mut file = self.prepare(text, mode)?;
-        let verdict = self.check(&mut file, runner)?;
+        let verdict = self.check(&mut file, hooks, is_newer_waiting)?;
         if verdict == CliExitCode::DONE {
             self.install(file)?;
         }
@@ -226,7 +232,8 @@ impl<'a> RenderOutputFile<'a> {
     fn print(
         &mut self,
         text: &[u8],
-        runner: &ChildCommandRunner<'_>,
+        hooks: &mut RenderHooks<'_>,
+        is_newer_waiting: NewerContentProbe<'_>,
         output: &mut CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
         if self.written.as_deref() == Some(text) {
@@ -236,7 +243,7 @@ impl<'a> RenderOutputFile<'a> {
             let name = format!("distdbctl-{:016x}", rand::random::<u64>());
             let mut copy = AtomicFile::begin(&std::env::temp_dir().join(name))?;
             copy.write(text)?;
-            let verdict = self.check(&mut copy, runner)?;
+            let verdict = self.check(&mut copy, hooks, is_newer_waiting)?;
             if verdict != CliExitCode::DONE {
                 return Ok(verdict);
             }
@@ -266,7 +273,8 @@ impl<'a> RenderOutputFile<'a> {
     fn check(
         &self,
         new: &mut AtomicFile,
-        runner: &ChildCommandRunner<'_>,
+        hooks: &mut RenderHooks<'_>,
+        is_newer_waiting: NewerContentProbe<'_>,
     ) -> Result<CliExitCode, CliError> {
         let Some(line) = &self.args.check else { return Ok(CliExitCode::DONE) };
         let RenderArgs { template, file, .. } = self.args;
@@ -281,9 +289,7 @@ impl<'a> RenderOutputFile<'a> {
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => template.file_name(),
         };
         let path = new.end_name_in(name.unwrap_or_default())?;
-        let limit = CommandTimeLimit::begin("the check", self.args.command_timeout);
-        // Send the check's output to stderr, because our stdout may carry the rendered text.
-        run(&format!("exec >&2; {line}"), path, limit, runner)
+        hooks.check(line, path, is_newer_waiting)
     }
 
     fn install(&self, file: AtomicFile) -> Result<(), CliError> {
@@ -294,20 +300,6 @@ impl<'a> RenderOutputFile<'a> {
         }
         file.finish_or_overwrite(self.args.rights())
     }
-}
-
-/// Runs a shell command with `DISTDB_FILE` set to `file`.
-fn run(
-    line: &str,
-    file: &Path,
-    limit: CommandTimeLimit,
-    runner: &ChildCommandRunner<'_>,
-) -> Result<CliExitCode, CliError> {
-    // Pass an absolute path: some programs, such as nginx, resolve a relative one against their own
-    // directory.
-    let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
-    let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
-    runner.run_with_limit(&child::shell(line), &variables, limit)
 }
 
 /// Returns the path of the marker file `.NAME.reload` next to the output file. It exists while the

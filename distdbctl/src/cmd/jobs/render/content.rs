@@ -1,0 +1,134 @@
+//! The content that `render` is to write: its template, filled with the newest keys.
+
+use std::time::Instant;
+
+use common::ops::request::Request;
+use common::ops::status::Hello;
+
+use crate::cmd::jobs::render::RETRY_PAUSES;
+use crate::cmd::jobs::render::flags::RenderArgs;
+use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::jinja::render_error::RenderError;
+use crate::process::signals::UnixSignalReader;
+use crate::support::change_watcher::ChangeWaitOutcome;
+use crate::support::key_follower::KeyFollower;
+use crate::term::error::CliError;
+use crate::term::output::CliOutputStreams;
+
+/// Follows the two inputs of `render`: the keys, and the template, which SIGHUP reloads.
+pub(super) struct RenderContent<'a> {
+    args: &'a RenderArgs,
+    template: TemplateFile,
+    keys: KeyFollower,
+    signals: &'static UnixSignalReader,
+    /// The `hello` of the first node that answered. It is kept so that the template's `node`
+    /// variable stays the same after a failover.
+    hello: Option<Hello>,
+    /// Whether the template was ever filled. Only the first time, omitted keys are reported.
+    was_filled: bool,
+    /// Whether [`Self::has_changed_from`] has seen a change that [`Self::wait`] must still report.
+    has_unreported_change: bool,
+}
+
+impl<'a> RenderContent<'a> {
+    pub(super) fn new(
+        args: &'a RenderArgs,
+        template: TemplateFile,
+        keys: KeyFollower,
+        signals: &'static UnixSignalReader,
+    ) -> Self {
+        Self {
+            args,
+            template,
+            keys,
+            signals,
+            hello: None,
+            was_filled: false,
+            has_unreported_change: false,
+        }
+    }
+
+    /// Returns the permission bits of the template's file.
+    pub(super) fn mode(&self) -> u32 {
+        self.template.mode()
+    }
+
+    /// Waits for a change of the keys, for a signal, or for the deadline `until`.
+    pub(super) fn wait(
+        &mut self,
+        until: Instant,
+        output: &CliOutputStreams,
+    ) -> Result<ChangeWaitOutcome, CliError> {
+        if self.signals.ending().is_none() && std::mem::take(&mut self.has_unreported_change) {
+            return Ok(ChangeWaitOutcome::Changed);
+        }
+        self.keys.wait(until, self.signals, output)
+    }
+
+    /// Loads the template again if SIGHUP has arrived. Returns whether it has arrived.
+    pub(super) fn take_hangup(&mut self, output: &CliOutputStreams) -> bool {
+        let has_hung_up = self.signals.take_hangup();
+        if has_hung_up {
+            self.keys.read_again();
+            if let Err(error) = self.template.load_again(self.args, output) {
+                output.note(&format!("{error}; the previous template stays in use"));
+            }
+        }
+        has_hung_up
+    }
+
+    /// Reads the keys and renders the template. The keys that the template used are then watched
+    /// for changes.
+    pub(super) fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
+        let mut client = self.keys.client();
+        let hello = match self.hello.take() {
+            Some(hello) => hello,
+            None => client.call(&Request::Hello).map_err(RenderError::Read)?,
+        };
+        let hello = self.hello.insert(hello);
+        let snapshot = self.keys.snapshot(client, hello);
+        let (filled, mut snapshot) = self.template.fill(snapshot, &hello.node);
+        if !self.was_filled && filled.is_ok() {
+            snapshot.note_omitted(output);
+        }
+        if !matches!(filled, Err(RenderError::Read(_))) {
+            self.was_filled = true;
+            self.keys.keep(snapshot);
+        }
+        filled
+    }
+
+    /// Whether a change since the last rendering yields valid content other than `text`.
+    ///
+    /// This is called while a hook runs, so it leaves unread the signals that the hook must get. It
+    /// reports no errors: the pass that follows the hook meets them again.
+    pub(super) fn has_changed_from(
+        &mut self,
+        text: Option<&[u8]>,
+        output: &CliOutputStreams,
+    ) -> bool {
+        let has_hung_up = self.take_hangup(output);
+        if !has_hung_up && !self.keys.take_change().unwrap_or(false) {
+            return false;
+        }
+        self.has_unreported_change = true;
+        match self.fill(output) {
+            Ok(newest) => Some(newest.as_slice()) != text,
+            Err(RenderError::Read(_)) => {
+                // The restart of the watches counts as a change, so the read is repeated.
+                self.keys.rest(RETRY_PAUSES.0);
+                false
+            }
+            Err(RenderError::Template(_) | RenderError::Data(_)) => false,
+        }
+    }
+
+    /// Handles an error from reading the keys, and returns it unless it is transient.
+    pub(super) fn tolerate(
+        &mut self,
+        error: CliError,
+        output: &CliOutputStreams,
+    ) -> Result<(), CliError> {
+        self.keys.tolerate(error, output)
+    }
+}
