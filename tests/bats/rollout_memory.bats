@@ -21,14 +21,14 @@ END
     chmod +x sandboxed/distdbctl
 }
 
-# start_units [FLAG...]: the machines a and b. Their cgroups have had an OOM kill before.
+# Starts the machines a and b. Their cgroups have had an OOM kill before.
 start_units() {
     local name
     ctl put app/V 1
     for name in a b; do
         mkdir "cgroup.$name"
         echo 'oom_kill 1' >"cgroup.$name/memory.events"
-        CGROUP=cgroup.$name bin=$PWD/sandboxed CHECK_TIMEOUT=1h start_machine "$name" "$@"
+        CGROUP=cgroup.$name bin=$PWD/sandboxed CHECK_TIMEOUT=1h start_machine "$name"
     done
     eventually has_record good
     eventually eval '[ "$(ctl rollout web | grep -c healthy)" = 2 ]'
