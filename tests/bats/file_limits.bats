@@ -34,7 +34,7 @@ repeated() {
     for use in 'a == b' 'a != b != 1' 'a in [b]' '[a] | select("eq", b)' '{a: 1}' '{1: 1, 2: 2}[a]'; do
         is_refused steps render --jinja <(echo "$doubled{{ $use }}") - --once
     done
-    for twice in 'a + a' 'a * 2'; do
+    for twice in 'a + a' 'a * 2' 'a | chain(a)'; do
         echo "{% set a = [1] %}$(repeated 60 "{% set a = $twice %}"){{ a == a + [] }}" >template
         is_refused 'limited to 1000000 items' render --jinja template - --once
     done
@@ -82,4 +82,14 @@ repeated() {
     is_refused 'limit of 16 MiB' apply doubled.env app/
     { echo "$(repeated 1000 a):" && seq -f ' %.0f: 1' 40000; } >long.yaml
     is_refused 'keys are larger' apply long.yaml app/
+}
+
+@test "a plain template can't repeat its values without limit" {
+    repeated 1000000 x | ctl put big -
+    repeated 4000 '{{big}}' >template
+    is_refused 'MiB longer' render template file --once
+    [ ! -e file ]
+    repeated 30 '{{big}}' >template
+    [ "$(ctl render template - --once | wc -c)" = 30000000 ]
+    is_refused 'more than 500000 tags' render <(repeated 500001 '{{a}}') - --once
 }

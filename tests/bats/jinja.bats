@@ -59,8 +59,9 @@ SCRIPT
     done
     ctl put 'web/*.example.com' 1
     expect 0 ctl render --jinja <(echo '{{ keys("web/*") }}') - --once
-    expect 0 ctl render <(printf '%s' 'CORP\\{{tls}}') - --once
-    [[ $stderr == *'warning: '*'line 1'* ]]
+    expect 65 ctl render <(printf '%s' 'CORP\\{{tls}}') - --once
+    [[ $stderr == *'line 1: '*--jinja* ]]
+    gives 'CORP\{{ key("tls") }} \{{ "{{" }}' 'CORP\Yes \{{'
 }
 
 @test "a header sets the syntax, and counts as a line" {

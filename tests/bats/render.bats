@@ -100,14 +100,11 @@ needs_root() {
 }
 
 @test "another language is refused at the start, with a pointer to --jinja" {
-    for tag in '{{#each "web/"}}{{/each}}' '{{ getv "/a" }}' '{{#if a}}' '{{! note }}'; do
+    for tag in '{{#each "web/"}}{{/each}}' '{{ getv "/a" }}' '{{#if a}}' '{{! note }}' '{% if true %}'; do
         echo "$tag" >template
         expect 65 ctl render template file
         [[ $stderr == *'template, line 1: '*--jinja* && ! -e file ]]
     done
-    echo '{% if true %}' >template
-    expect 0 ctl render template file --once
-    [[ $stderr == *warning*--jinja* ]]
 }
 
 @test "the check judges the new file before it replaces the old one" {

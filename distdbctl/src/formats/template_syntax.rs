@@ -71,13 +71,6 @@ pub(crate) fn in_jinja_prefix(prefix: &str) -> Option<String> {
     Some(format!("no key has the prefix {prefix:?}; {advice}"))
 }
 
-/// Returns the number of the first line with `\\{{`, which Handlebars reads as a backslash followed
-/// by a tag.
-pub(crate) fn doubled_backslash(text: &[u8]) -> Option<usize> {
-    let at = memchr::memmem::find(text, br"\\{{")?;
-    Some(text[..at].split(|byte| *byte == b'\n').count())
-}
-
 /// Returns the number of the first line with a Jinja statement: `{% for`, `{% if` or `{% set`.
 pub(crate) fn jinja_statement(text: &[u8]) -> Option<usize> {
     let at = memchr::memmem::find_iter(text, b"{%").find(|at| {

@@ -83,6 +83,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
         });
     }
     for (name, filter) in [
+        ("chain", Value::from_function(library::chain)),
         ("last", Value::from_function(library::last)),
         ("list", Value::from_function(library::list)),
         ("slice", Value::from_function(library::slice)),
@@ -97,6 +98,9 @@ pub(super) fn add(to: &mut Environment<'_>) {
             let lists = if name == "zip" { all.len() } else { 1 };
             for list in all.iter().take(lists) {
                 python::iterable(list).map(drop)?;
+            }
+            if name == "chain" {
+                arguments::check_count(all.iter().filter_map(Value::len).sum())?;
             }
             if name == "slice" && all.get(1).and_then(python::as_float).is_some() {
                 return Err(invalid("slice takes an integer; divide with //"));

@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use minijinja::{Error, Value};
 use ring::digest;
 
-use crate::jinja::arguments::{bind, check_length, invalid, only};
+use crate::jinja::arguments::{bind, check_count, check_length, invalid, only};
 use crate::jinja::filters::{NamedJinjaFilter, wordwrap};
 use crate::jinja::{methods, python};
 
@@ -20,6 +20,7 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("forceescape", |arguments| escape(&[only(arguments)?.text()?.into()])),
     ("hash sha1 checksum", hash),
     ("indent", indent),
+    ("lines", lines),
     ("path_join", path_join),
     ("pprint", pprint),
     ("quote", quote),
@@ -121,6 +122,12 @@ fn indent(arguments: &[Value]) -> Result<Value, Error> {
         format!("{}{line}", if is_indented { &margin } else { "" })
     });
     Ok(Vec::from_iter(lines).join("\n").into())
+}
+
+fn lines(arguments: &[Value]) -> Result<Value, Error> {
+    let text = only(arguments)?.text()?;
+    check_count(text.matches('\n').count())?;
+    Ok(text.lines().collect())
 }
 
 fn split_path(path: &str) -> (&str, &str) {

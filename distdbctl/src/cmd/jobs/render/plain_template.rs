@@ -3,6 +3,7 @@
 //! slashes in names nor report which keys a template needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
 
 use common::key::{Key, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
@@ -14,6 +15,20 @@ use crate::term::error::CliError;
 
 /// The maximum number of missing keys that an error message lists.
 const MISSING_MAX: usize = 5;
+
+const JINJA_STATEMENT: &str = "a Jinja statement needs --jinja; to keep it as text, also put it \
+    between {% raw %} and {% endraw %}";
+
+const DOUBLED_BACKSLASH: &str = concat!(
+    r"\\{{ may be a backslash before a value, or before literal braces; ",
+    r"with --jinja, write \{{ key('KEY') }} or \{{ '{{' }}"
+);
+
+/// The most tags in a template. Each takes up to 250 bytes of memory, however short it is.
+const TAGS_MAX: usize = 500_000;
+
+/// How much longer than the template and its values the output may be, because it repeats them.
+const GROWTH_MIB_MAX: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct PlainTemplate {
@@ -38,9 +53,24 @@ enum TemplatePart {
 impl PlainTemplate {
     /// Parses a template. An error message names the line. Only the tags need to be UTF-8.
     pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
+        if let Some(line) = template_syntax::jinja_statement(source) {
+            return Err(format!("line {line}: {JINJA_STATEMENT}"));
+        }
         let mut template = Self { runs: vec![(None, Vec::new())], suspect_tags: Vec::new() };
         let mut rest = source;
+        let mut lines = LineCounter::default();
+        let mut tags = 0;
         while let Some((text, after)) = split_once(rest, "{{") {
+            let before = &source[..source.len() - after.len() - "{{".len()];
+            let line = lines.line_after(before);
+            let wrong = |why: &str| format!("line {line}: {why}");
+            tags += 1;
+            if tags > TAGS_MAX {
+                return Err(wrong(&format!("the template has more than {TAGS_MAX} tags")));
+            }
+            if text.ends_with(br"\\") {
+                return Err(wrong(DOUBLED_BACKSLASH));
+            }
             if let Some(text) = text.strip_suffix(b"\\") {
                 template.push(TemplatePart::Text([text, b"{{"].concat()));
                 rest = after;
@@ -54,9 +84,6 @@ impl PlainTemplate {
                 rest = &rest[text.len() + 1..];
                 continue;
             }
-            let before = &source[..source.len() - after.len() - "{{".len()];
-            let lines = || before.rsplit(|byte| *byte == b'\n');
-            let wrong = |why: &str| format!("line {}: {why}", lines().count());
             let tag = split_once(after, "}}").filter(|(tag, _)| !tag.contains(&b'\n'));
             let (tag, after) =
                 tag.ok_or_else(|| wrong(r"{{ without }}; write \{{ for literal braces"))?;
@@ -64,8 +91,8 @@ impl PlainTemplate {
                 .map_err(|_| wrong(&format!("the tag is not UTF-8; {CONVERT_HINT}")))?;
             // A line that contains only the start or end tag of a block produces no output line.
             let is_block = tag.trim().starts_with('#') || tag.trim() == "/each";
-            let (line_end, next_line) = split_once(after, "\n").unwrap_or((after, b""));
-            let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
+            let next_line = after_own_line(before, after).filter(|_| is_block);
+            let is_alone = next_line.is_some();
             let indent =
                 text.iter().rev().take_while(|byte| is_alone && b" \t".contains(byte)).count();
             template.push(TemplatePart::Text(text[..text.len() - indent].to_owned()));
@@ -73,7 +100,7 @@ impl PlainTemplate {
             template
                 .suspect_tags
                 .extend(suspicion.map(|(selection, why)| (selection, wrong(&why))));
-            rest = if is_alone { next_line } else { after };
+            rest = next_line.unwrap_or(after);
         }
         template.push(TemplatePart::Text(rest.to_owned()));
         if template.is_in_block() {
@@ -162,25 +189,34 @@ impl PlainTemplate {
     pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, CliError> {
         let mut text = Vec::new();
         let mut missing = BTreeSet::new();
+        let parts = self.runs.iter().flat_map(|(_, parts)| parts);
+        let own_bytes =
+            parts.map(|part| if let TemplatePart::Text(text) = part { text.len() } else { 0 });
+        let read_bytes = values.iter().map(|(key, value)| key.as_bytes().len() + value.len());
+        let mut bytes_left = (GROWTH_MIB_MAX << 20) + own_bytes.chain(read_bytes).sum::<usize>();
         for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {
                 None => vec![Default::default()],
                 Some(prefix) => values
-                    .iter()
-                    .filter_map(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
+                    .range((Key::try_from(prefix.as_str()).map_or(Unbounded, Included), Unbounded))
+                    .map_while(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
                     .collect(),
             };
             for (own_name, own_value) in turns {
                 for part in parts {
-                    match part {
-                        TemplatePart::Text(part) => text.extend(part),
-                        TemplatePart::OwnName => text.extend(own_name.as_bytes()),
-                        TemplatePart::OwnValue => text.extend(own_value),
-                        TemplatePart::Value(key) if values.contains_key(key) => {
-                            text.extend(&values[key]);
+                    let piece = match part {
+                        TemplatePart::Text(part) => part.as_slice(),
+                        TemplatePart::OwnName => own_name.as_bytes(),
+                        TemplatePart::OwnValue => own_value,
+                        TemplatePart::Value(key) if values.contains_key(key) => &values[key],
+                        TemplatePart::Value(key) => {
+                            missing.insert(key.as_str());
+                            &[]
                         }
-                        TemplatePart::Value(key) => drop(missing.insert(key.as_str())),
-                    }
+                    };
+                    // An empty piece counts as a byte, so that the limit also bounds the time.
+                    bytes_left = bytes_left.checked_sub(piece.len().max(1)).ok_or_else(too_long)?;
+                    text.extend(piece);
                 }
             }
         }
@@ -191,6 +227,37 @@ impl PlainTemplate {
         let names = missing.into_iter().take(MISSING_MAX).collect::<Vec<_>>().join(", ");
         Err(Failure::new(ErrorCode::NotFound, format!("missing key: {names}{more}")).into())
     }
+}
+
+fn too_long() -> Failure {
+    let message =
+        format!("the text is over {GROWTH_MIB_MAX} MiB longer than the template and its values");
+    Failure::new(ErrorCode::TooLarge, message).with_hint("repeat fewer or smaller values")
+}
+
+/// Finds the line numbers of ascending positions in a text, and reads each byte only once.
+#[derive(Default)]
+struct LineCounter {
+    counted_bytes: usize,
+    newlines: usize,
+}
+
+impl LineCounter {
+    /// Returns the number of the line in which `start`, the text up to the position, ends.
+    fn line_after(&mut self, start: &[u8]) -> usize {
+        self.newlines += memchr::memchr_iter(b'\n', &start[self.counted_bytes..]).count();
+        self.counted_bytes = start.len();
+        self.newlines + 1
+    }
+}
+
+/// Returns the text from the next line on, if the tag between `before` and `after` is alone on its
+/// line. The search stops at any visible character, so a line of many tags is not read many times.
+fn after_own_line<'a>(before: &[u8], after: &'a [u8]) -> Option<&'a [u8]> {
+    let is_stop = |byte: &u8| *byte == b'\n' || byte.is_ascii_graphic();
+    let start = before.iter().rposition(is_stop).unwrap_or(0);
+    let end = after.iter().position(is_stop).map_or(after.len(), |at| at + 1);
+    (is_blank(&before[start..]) && is_blank(&after[..end])).then(|| &after[end..])
 }
 
 fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
@@ -245,6 +312,8 @@ mod tests {
             ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
             ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` and `in` are not"),
             ("{{#each web/}}\n{{else}}{{/each}}", "line 2: {{else}} is not supported"),
+            ("\n{% if a %}", "line 2: a Jinja statement needs --jinja"),
+            (r"CORP\\{{port}}", r"line 1: \\{{ may be"),
             ("{{! note }}", "line 1: comment tags are not supported"),
         ] {
             assert!(filled(source).is_err_and(|message| message.starts_with(error)), "{source}");

@@ -10,7 +10,6 @@ use common::ops::keys::Selection;
 
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::plain_template::PlainTemplate;
-use crate::formats::template_syntax;
 use crate::jinja::JinjaTemplate;
 use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
@@ -63,7 +62,7 @@ impl TemplateFile {
         let language = if args.jinja {
             TemplateLanguage::Jinja(JinjaTemplate::parse(&name, text, output)?)
         } else {
-            TemplateLanguage::Plain(parse_plain(&name, &text, output)?)
+            TemplateLanguage::Plain(parse_plain(&name, &text)?)
         };
         Ok(Self { name, language, mode: own.mode() & 0o777, is_file: own.is_file() })
     }
@@ -112,19 +111,7 @@ impl TemplateFile {
     }
 }
 
-fn parse_plain(
-    name: &str,
-    text: &[u8],
-    output: &CliOutputStreams,
-) -> Result<PlainTemplate, CliError> {
-    if let Some(line) = template_syntax::jinja_statement(text) {
-        let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
-        output.note(&format!("warning: {name}, line {line}: {what}"));
-    }
-    if let Some(line) = template_syntax::doubled_backslash(text) {
-        let what = r"\\{{ gives \{{, not a backslash and a value; for that, use --jinja";
-        output.note(&format!("warning: {name}, line {line}: {what}"));
-    }
+fn parse_plain(name: &str, text: &[u8]) -> Result<PlainTemplate, CliError> {
     let template = PlainTemplate::parse(text).map_err(|why| refusal(name, &why))?;
     if template.selections().len() > SELECTIONS_MAX {
         let message = format!("{name} names more than {SELECTIONS_MAX} keys and prefixes");
