@@ -233,7 +233,7 @@ END
     [[ $stderr == *'Java properties'* && $stderr != *env* ]]
     for line in 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' 'city=K\u00f6ln' 'a="b"' 'b=${port}'; do
         printf '%s\n' port=80 "$line" >shop.properties
-        for command in 'apply --from env'; do
+        for command in 'apply --from env' 'import --from env' import; do
             # shellcheck disable=SC2086  # They are several words.
             expect 65 ctl $command shop.properties --prefix p/
             [[ $stderr == *'line 2: '*'Java properties'* && -z $(ctl list p/) ]]
@@ -241,5 +241,5 @@ END
     done
     printf '%s\r\n' '# shop' 'db.port = 5432' >shop.properties
     expect 0 ctl import shop.properties --prefix p/
-    [[ $(ctl get p/db.port) == 5432 ]]
+    [[ -z $stderr && $(ctl get p/db.port) == 5432 ]]
 }

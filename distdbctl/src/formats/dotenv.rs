@@ -31,18 +31,6 @@ pub(crate) fn is_properties(path: &Path) -> bool {
     name.split('.').skip(1).any(|ending| ending.eq_ignore_ascii_case("properties"))
 }
 
-/// Returns a warning if `path` is a Java properties file, whose values may be misread as .env.
-pub(crate) fn properties_warning(path: &Path) -> Option<String> {
-    is_properties(path).then(|| {
-        format!(
-            "warning: {} is read as an env file, but Java reads it differently: escapes such as \
-             \\: and \\u00e9 are not decoded, quotes are removed, and \" #\" begins a comment; check \
-             the values",
-            path.display()
-        )
-    })
-}
-
 /// The variable that sops adds to a .env file that it encrypts.
 const SOPS_NAME: &str = "sops_mac";
 

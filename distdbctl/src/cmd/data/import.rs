@@ -81,15 +81,11 @@ pub(crate) fn import(
     let prefix = operands::prefix(import.prefix.as_deref())?;
     let mut entries = ImportEntries::new(prefix.clone(), import.partial);
     let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;
+    entries.is_properties = file.is_some_and(dotenv::is_properties);
     entries.takes_binary = target.takes_binary;
     let has_fixed_mode = target.has_fixed_mode;
     let documents =
         ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
-    if let Some(warning) = file.and_then(dotenv::properties_warning)
-        && matches!(import.from, None | Some(ImportFormat::Env))
-    {
-        output.note(&warning);
-    }
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress_bar(bytes, output);
     let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));

@@ -14,6 +14,10 @@ use crate::formats::tree::{
 /// aliases could exhaust all memory.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The most names and values in brackets that the parser may hold before it reports the first. Each
+/// takes about 330 bytes of memory.
+const HELD_NODES_MAX: usize = 200_000;
+
 /// Parses one YAML document. An empty document gives an empty scalar.
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     // Refuse a NUL byte, because the parser would silently treat it as the end of the text.
@@ -23,10 +27,9 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
             "it has a NUL byte",
         ));
     }
-    // Inside brackets, the parser may hold all items in memory before it reports the first.
-    let mut nodes = NodeCount::default();
-    for (line, count) in (1..).zip(continuation_lines::bracketed_nodes(text)) {
-        nodes.add(count, line)?;
+    if let Some(line) = continuation_lines::line_with_more_held(text, HELD_NODES_MAX) {
+        let why = format!("it has more than {HELD_NODES_MAX} names and values in brackets");
+        return Err(ConfigTreeParseError::new(line, why));
     }
     parse(text).or_else(|error| parse(&continuation_lines::indented(text).ok_or(error)?))
 }
@@ -86,8 +89,9 @@ impl YamlReader<'_> {
                     self.count_copy(&tree, depth, line)?;
                     (tree.shape, 0, None)
                 }
+                // Copy the text, because the parser reserves over 100 bytes for even the shortest.
                 Event::Scalar(text, ScalarStyle::Plain, anchor, None) => {
-                    (ConfigTreeValue::Bare(text.into_owned()), anchor, None)
+                    (ConfigTreeValue::Bare(text.as_ref().to_owned()), anchor, None)
                 }
                 // The YAML parser adds a final newline to a block scalar (`|` or `>`) even if the
                 // file ends without one. Remove it, to match PyYAML.

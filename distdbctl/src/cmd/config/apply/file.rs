@@ -155,12 +155,17 @@ fn json(tree: &ConfigTreeNode) -> String {
         ConfigTreeValue::Bare(text) => tree::json::literal(text).unwrap_or_else(|| string(tree)),
         ConfigTreeValue::Text(_) => string(tree),
         ConfigTreeValue::List(items) => {
-            format!("[{}]", Vec::from_iter(items.iter().map(json)).join(","))
+            format!("[{}]", comma_separated(items.iter().map(json)))
         }
         ConfigTreeValue::Map(fields) => {
             let fields =
                 fields.iter().map(|(name, value)| format!("{}:{}", string(name), json(value)));
-            format!("{{{}}}", Vec::from_iter(fields).join(","))
+            format!("{{{}}}", comma_separated(fields))
         }
     }
+}
+
+/// Joins `parts` with commas. Unlike `join`, it does not hold all parts in memory at once.
+fn comma_separated(parts: impl Iterator<Item = String>) -> String {
+    parts.reduce(|all, part| all + "," + &part).unwrap_or_default()
 }

@@ -34,13 +34,18 @@ pub(super) fn indented(text: &str) -> Option<String> {
     (all.len() > text.len()).then_some(all)
 }
 
-/// Yields, for each line of `text`, about how many names and values begin in it inside brackets.
-pub(super) fn bracketed_nodes(text: &str) -> impl Iterator<Item = usize> {
+/// Returns the number of the first line in which the parser would hold more than about `most` names
+/// and values. It reads to the end of any brackets that could be the name of a field, which are all
+/// but those that follow a name.
+pub(super) fn line_with_more_held(text: &str, most: usize) -> Option<u64> {
     let mut open = OpenYamlSyntax::default();
-    text.split_inclusive(['\n', '\r']).map(move |line| {
+    let position = text.split_inclusive(['\n', '\r']).position(|line| {
         open.read_line(line);
-        std::mem::take(&mut open.separators)
-    })
+        let is_over = open.held > most;
+        open.held = if open.brackets == 0 { 0 } else { open.held };
+        is_over
+    });
+    position.map(|position| position as u64 + 1)
 }
 
 fn indent(line: &str) -> usize {
@@ -52,8 +57,10 @@ fn indent(line: &str) -> usize {
 #[derive(Default)]
 struct OpenYamlSyntax {
     brackets: usize,
-    /// The number of `[`, `{`, `,` and `:` that were read inside brackets.
-    separators: usize,
+    /// Whether the outermost open bracket follows the name of a field.
+    follows_name: bool,
+    /// The number of `[`, `{`, `,` and `:` in the brackets that the parser holds in memory.
+    held: usize,
     quote: Option<u8>,
     /// Whether the scan is inside an unquoted YAML scalar, as in `a: it's [x`. Quotes are plain
     /// text there.
@@ -89,15 +96,20 @@ impl OpenYamlSyntax {
         while let Some((at, byte)) = bytes.next() {
             let is_flow = self.brackets > 0;
             let is_between = !self.is_in_scalar;
-            self.separators +=
-                usize::from(is_flow && self.quote.is_none() && b"[{,:".contains(&byte));
+            let is_held = self.brackets > usize::from(self.follows_name) && self.quote.is_none();
+            self.held += usize::from(is_held && b"[{,:".contains(&byte));
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => _ = bytes.next(),
                 (Some(quote), _) => self.quote = Some(quote).filter(|_| byte != quote),
                 _ if is_blank(at) => continue,
                 (_, b'#') if at == 0 || is_blank(at - 1) => return,
                 (_, b'"' | b'\'') if is_between => self.quote = Some(byte),
-                (_, b'[' | b'{') if is_between => self.brackets += 1,
+                (_, b'[' | b'{') if is_between => {
+                    if !is_flow {
+                        self.follows_name = line[..at].trim_ascii_end().ends_with(b":");
+                    }
+                    self.brackets += 1;
+                }
                 (_, b']' | b'}' | b',') if is_flow => {
                     self.brackets -= usize::from(byte != b',');
                     self.is_in_scalar = false;
