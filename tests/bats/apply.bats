@@ -179,7 +179,7 @@ list_of() {
 @test "the variables of a .env file come from the file, and what export writes reads back" {
     P=other is_refused f.env 'l=${P}' 'single quotes'
     [ "$(P=other list_of env 'P=tiger\nl=db://app:${P}@db1')" = db://app:tiger@db1 ]
-    for value in '$P ${P} $$ $(id)' "it's \$P \${P} \$\$" 'a\nb\$P' '$2y$10$A\' $'a\nsops_mac=1'; do
+    for value in '$P ${P} $$ $(id)' "it's \$P \${P} \$\$" 'a\nb\$P' '$2y$10$A\b' $'a\nsops_mac=1'; do
         ctl put p/l "$value"
         ctl export p/ --format env >f.env
         expect 0 ctl apply f.env p/

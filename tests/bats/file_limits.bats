@@ -93,3 +93,14 @@ repeated() {
     [ "$(ctl render template - --once | wc -c)" = 30000000 ]
     is_refused 'more than 500000 tags' render <(repeated 500001 '{{a}}') - --once
 }
+
+@test "below the limits, a file of tiny items takes at most 100 MB plus 20 times its size" {
+    [ -x /usr/bin/time ] || skip 'GNU time is not installed'
+    printf '{"a": [%s1]}' "$(repeated 700000 1,)" >list.json
+    printf 'a: [%s1]' "$(repeated 700000 1,)" >list.yaml
+    printf 'a = [%s1]' "$(repeated 300000 1,)" >list.toml
+    for file in list.*; do
+        /usr/bin/time -f %M -o kilobytes "$bin/distdbctl" apply "$file" app/ --dry-run >/dev/null
+        (($(<kilobytes) < 100000 + $(wc -c <"$file") / 50))
+    done
+}
