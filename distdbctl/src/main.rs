@@ -28,10 +28,13 @@ mod support;
 mod term;
 mod tools;
 
+use std::io::{IsTerminal, stderr, stdout};
 use std::process::ExitCode;
 
+use crate::cli::args::redaction;
 use crate::cli::usage_warnings::UsageWarnings;
 use crate::cli::{args, dispatch, help};
+use crate::formats::excerpt;
 use crate::process::{helper, signals};
 use crate::term::error::{CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
@@ -44,12 +47,16 @@ fn main() -> ExitCode {
     }
     signals::note_inherited();
     distdb_process::signals::exit_as_process_one();
+    // Stdout counts too, because `batch` prints its errors there.
+    if !(stderr().is_terminal() && stdout().is_terminal()) {
+        excerpt::hide_values();
+    }
     let mut args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
             return help::overview().into();
         }
-        Err(refusal) => return refusal.print(args::wants_json(&words)).into(),
+        Err(refusal) => return refusal.print(&words).into(),
     };
     if dispatch::is_service(&args) {
         term::output::never_block();
@@ -57,12 +64,13 @@ fn main() -> ExitCode {
     let logins = args.globals.logins.clone();
     let mut output = CliOutputStreams::new(&args.globals);
     let usage_warnings = UsageWarnings::new(&args, &words, &output);
-    usage_warnings.warn_before(&output);
     for warning in &args.warnings {
         output.note(&format!("warning: {warning}"));
     }
     let variables = std::mem::take(&mut args.variables);
-    let outcome = dispatch::run(args, &mut output).map_err(|error| error.naming(&variables));
+    let outcome =
+        usage_warnings.check_before(&output).and_then(|()| dispatch::run(args, &mut output));
+    let outcome = outcome.map_err(|error| redaction::in_error(error.naming(&variables), &words));
     logins.give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     if let Ok(exit) = outcome {

@@ -10,6 +10,7 @@ pub(crate) mod key_snapshot;
 pub(crate) mod locking;
 pub(crate) mod operands;
 pub(crate) mod pipeline;
+pub(crate) mod prefix_checks;
 pub(crate) mod prefix_update;
 pub(crate) mod prefix_warnings;
 pub(crate) mod prepared_request;

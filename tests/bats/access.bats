@@ -324,15 +324,3 @@ END
     expect 0 ctl access allow nobody read config/
     [ -z "$stderr" ]
 }
-
-@test "a rule whose prefix also covers a neighbour gets a warning" {
-    start_single
-    ctl put config/web/port 80
-    expect 0 ctl access allow role:ci read,write config/web
-    [ -z "$stderr" ]
-    ctl put config/web-admin/password secret
-    expect 0 ctl access allow role:ci read,write config/web
-    [[ $stderr == *'also matches keys outside config/web/, such as config/web-admin/password'* ]]
-    expect 0 ctl batch <<<'access allow role:ci read config/web'
-    [[ $stderr == *'also matches keys outside config/web/'* ]]
-}

@@ -26,37 +26,20 @@ prepare() {
     expect 0 ctl txn <<<"$claim"
     [ -z "$stderr" ]
     expect 3 ctl txn <<<"$claim"
-    [[ $output == $'get\tmine' && $stderr == *FAILURE*'exit code 3'* ]]
+    [ "$output" = $'FAILURE\nget\tmine' ]
     expect 3 ctl txn <<<$'compares:\n'"$claim"
-    [[ $stderr == *FAILURE* ]]
+    [[ $output == FAILURE* ]]
     expect 3 ctl txn 'if absent id then put id mine end'
-    [ -z "$stderr" ]
+    [ -z "$output$stderr" ]
 }
 
-@test "a value from an empty stdin is stored with one warning" {
-    ctl mode set causal/ causal
-    for command in 'put k' 'put k -' 'put k --binary' 'put k --ttl 1m' 'set k' 'put k=v' \
-        'queue push jobs' 'conflicts resolve causal/k'; do
-        expect 0 sh -c "false | $bin/distdbctl $command"
-        [[ $stderr == *empty* && $stderr != *$'\n'* ]]
-    done
-    for line in 'ctl put k $(false) </dev/null' 'false >file; ctl put k <file'; do
-        expect 0 eval "$line"
-        [[ $stderr == *empty* ]]
-    done
-    expect 0 ctl get k
-    [ -z "$output" ]
-}
-
-@test "a value that is empty on purpose, or is not stored, gets no such warning" {
+@test "an empty stdin does not matter to a put that has its value" {
     for line in "false | ctl put k ''" 'false | ctl put k v' 'echo | ctl put k' \
-        'false | ctl put k --keep-value' 'false | ctl -q put k' \
+        'false | ctl put k --keep-value' \
         "echo \"put k ''\" | ctl batch"; do
         expect 0 eval "$line"
         [ -z "$stderr" ]
     done
-    expect 3 eval 'false | ctl put k --if-absent'
-    [[ $stderr != *empty* ]]
 }
 
 # refuses_discreetly CODE WORD...: the command fails, and prints no part of the secret.
@@ -65,7 +48,7 @@ refuses_discreetly() {
     [[ $output$stderr != *s3cr3t* && $stderr != *$'\n'* ]] || { echo "$stderr" && false; }
 }
 
-@test "a value that is refused for its dash is shown only by its first characters" {
+@test "a value that is refused for its dash is shown only on a terminal, by its first characters" {
     pem=$'-----BEGIN PRIVATE KEY-----\nMIIEs3cr3t\ns3cr3t==\n-----END PRIVATE KEY-----'
     for value in "$pem" "${pem//$'\n'/$'\r\n'}" $'---\npassword: s3cr3t' --Xk29fs3cr3t \
         -oXk29fs3cr3t $'--Xk29f\e[1ms3cr3t' $'--Xk29f\xffs3cr3t'; do
@@ -75,8 +58,8 @@ refuses_discreetly() {
             refuses_discreetly 2 $command "$value"
         done
     done
-    expect 2 ctl put k "$pem"
-    [[ $stderr == *"'-----BEGIN...'"*"'-- -----BEGIN...'"* ]]
+    expect 2 env PEM="$pem" script -qec "$bin/distdbctl put k \"\$PEM\"" /dev/null
+    [[ $output == *"'-----BEGIN...'"*"'-- -----BEGIN...'"* ]]
     expect 2 ctl batch <<<"put k '$pem'"
     [[ $output$stderr != *s3cr3t* ]]
     expect 2 ctl put k v --if-absnet
@@ -101,5 +84,5 @@ refuses_discreetly() {
     refuses_discreetly 2 register s "$secret" true
     refuses_discreetly 65 txn "put k Bearer $secret"
     refuses_discreetly 65 txn "put k $secret"$'\xff'
-    refuses_discreetly 0 put "k=$secret"
+    refuses_discreetly 65 put "k=$secret"
 }

@@ -12,10 +12,10 @@ prepare() {
     printf 'put %s\n' 'cfg/a 1' 'cfg/b 2' 'cfg0 3' | ctl batch >/dev/null
 }
 
-# Runs the command that the last message ends with.
+# Runs the command that the last message ends with. $value stands in for a value that it hides.
 paste_it() {
     local command=${stderr##*use: }
-    bash -o pipefail -c "${command##*did you mean: }"
+    VALUE=${value-} bash -o pipefail -c "${command##*did you mean: }"
 }
 
 # Expects a refusal, and runs what it suggests.
@@ -99,10 +99,12 @@ warns() {
     echo text >'a file'
     instead kv put k '@a file'
     ctl get k -o raw | cmp - 'a file'
-    instead put k 'a"\d' b
-    instead rm k --with-value 'a"\d b'
+    value='a"\d b' instead put k 'a"\d' b
+    holds node1 k 'a"\d b'
+    ctl put k VALUE
+    instead rm k --with-value secret
     lacks node1 k
-    instead mk --in-order /jobs first
+    value=first instead mk --in-order /jobs first
     instead queue take jobs cat
     [ "$output" = first ]
     ctl put 'cfg/a\ b' 4
@@ -148,7 +150,8 @@ warns() {
     done
     warns 0 list 'cfg/*' --keys
     [ "$(paste_it)" = $'cfg/a\ncfg/b' ]
-    warns 0 export 'cfg/*'
+    expect 1 ctl export 'cfg/*'
+    [[ $stderr == *wildcards* ]]
     warns 1 delete --prefix '*'
     [[ $stderr != *'did you mean'* ]]
     warns 1 del 'cfg/a*' --prefix
@@ -156,29 +159,17 @@ warns() {
     warns 1 --node node1 delete cfg/
     [[ $stderr == *'distdbctl --node node1 delete --prefix cfg/' ]]
     [ "$(paste_it) $(ctl list --keys)" = '1 cfg0' ]
-    background ctl watch cfg/ --from 1 --count 1 2>warning
-    eventually test -s warning
-    stderr=$(<warning)
+    expect 2 ctl watch 'cfg/*' --from 1 --count 1
     [ "$(paste_it)" = $'put\tcfg/a\t1' ]
 }
 
 @test "a file in place of a prefix, a value or a transaction gets a warning" {
-    warns 0 export keys.json
-    paste_it
-    grep -q cfg/a keys.json
-    for value in keys.json @keys.json; do
-        warns 0 put k "$value"
-        holds node1 k "$value"
-        paste_it
-        ctl get k -o raw | cmp - keys.json
-    done
+    expect 1 ctl export keys.json
+    [[ $stderr == *stdout* ]]
+    ctl export >keys.json
+    warns 0 put k keys.json
+    [[ $stderr == *'<FILE' && $(ctl get k) == keys.json ]]
     warns 0 list other.txt
-    warns 0 put keys.json
-    paste_it
-    ctl get keys.json -o raw | cmp - keys.json
-    warns 0 put port=80
-    paste_it
-    holds node1 port 80
     echo 'put t 1' >buy
     run --separate-stderr ctl txn buy
     stderr=${stderr_lines[0]}
@@ -186,14 +177,16 @@ warns() {
     holds node1 t 1
     expect 2 ctl backup restore
     [[ ! -e restore && $stderr == *./restore ]]
-    warns 0 mode set 'seen/*' causal --dry-run
+    expect 2 ctl mode set 'seen/*' causal
+    paste_it
+    [[ $(ctl mode list) == *$'seen/\tcausal'* ]]
 }
 
 @test "ordinary commands get no warning" {
     echo text | tee app.json >port
     for command in 'put dir/ x' 'put dir/a x' 'put glob/* x' 'put site.example/a x' 'get dir/' \
-        'get glob/*' 'list glob/*' 'list none/' 'list none' 'export cfg/' 'export site.example' \
-        'export none/' 'get none' 'get none/' 'get cfg' 'delete none' 'delete --prefix none/' \
+        'get glob/*' 'list glob/*' 'list none/' 'list none' 'export cfg/' 'export site.example/' \
+        'get none' 'get none/' 'get cfg' 'delete none' 'delete --prefix none/' \
         'delete dir/' 'put k port' 'put k other.json' "put k $PWD/app.json" 'put k -- app.json' \
         'put k @channel' 'put k a=b' 'put dc=example' 'put app.json' 'backup ./list' 'watch glob/* --initial --count 1'; do
         read -ra words <<<"$command"

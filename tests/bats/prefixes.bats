@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Commands on a prefix say if it selects more or less than it seems to, and agree on their flags.
+# Commands on a prefix select neither more nor less than it seems to, and agree on their flags.
 
 load common
 
@@ -27,29 +27,82 @@ limited() {
     setpriv --reuid 70001 --regid 70000 --clear-groups ./distdbctl "$@"
 }
 
-@test "a prefix that matches keys inside and outside its folder gets a warning" {
-    for other in app app-staging/port application/new; do
-        good=$(ctl put app/port 1 -v)
-        for command in 'export app' 'export app --format env' 'exec app -- true' \
-            "revert --prefix app $good --dry-run" 'delete --prefix app --previous' 'delete --prefix app'; do
-            read -ra words <<<"$command"
-            puts 'app/port 2' "$other 2"
-            expect 0 ctl "${words[@]}"
-            [[ $stderr == *"outside app/, such as $other;"* ]]
+@test "a prefix that matches a neighbouring folder is refused, even when its own is empty" {
+    good=$(ctl put users/1/name ann -v)
+    ctl put users/10/name bob
+    ctl backup saved
+    for _ in 'with its own folder' without; do
+        for command in 'delete --prefix users/1' 'delete --prefix users/1 --previous' \
+            'del users/1 --prefix --binary' "txn 'if exists k then else delete --prefix users/1 end'"; do
+            eval "expect 65 ctl $command"
+            [[ $stderr == *'users/10/name'*'--start users/1 --end users/2' ]]
+            expect 65 ctl batch <<<"$command"
         done
-        [ "$output" = 2 ]
+        expect 65 ctl export users/1
+        expect 65 ctl backup export saved --prefix users/1
+        expect 65 ctl revert --prefix users/1 "$good"
+        holds node1 users/10/name bob
+        run ctl delete --prefix users/1/
     done
-    # Keys that exist only in the past count, too.
-    expect 0 ctl revert --prefix app $((good + 2))
-    [[ $stderr == *'such as application/new;'* && $(ctl list --count) == 2 ]]
-    puts 'app/p/x 1' 'user1 1' 'user2 2' 'db/x 1' 'a-/x 1' 'a-b 1'
-    for prefix in app/ user db a-; do
+    [ "$(ctl txn 'delete --start users/1 --end users/2')" = $'delete\t1' ]
+}
+
+@test "a neighbour is found in each mode, among binary keys, and after many plain keys" {
+    for other in causal broadcast; do
+        ctl mode set $other/ $other
+        ctl put $other/1-old/k v
+        expect 65 ctl delete --prefix $other/1
+    done
+    ctl put --binary 'files/10/\xff' v
+    expect 65 ctl delete --prefix files/1
+    fill node1 1001
+    ctl put keyring/k v
+    expect 65 ctl delete --prefix key
+    puts 'db 1' 'db/port 1' 'dbus 1'
+    expect 65 ctl delete --prefix db
+    # A line of a batch sees the lines before it.
+    expect 65 ctl batch <<<$'put new/10/k v\ndelete --prefix new/1\nget new/10/k'
+    [ "${lines[2]}" = $'ok\tv' ]
+}
+
+@test "a prefix with one reading needs no slash" {
+    puts 'app 1' 'app/p/x 1' 'user1 1' 'user2 2' 'a-/x 1' 'a-b/x 1'
+    for prefix in app user a-; do
         expect 0 ctl export $prefix
-        [ -z "$stderr" ]
+        expect 0 ctl delete --prefix $prefix
+        [[ $output == 2 && -z $stderr ]]
     done
 }
 
-@test "the lines of a batch get the warnings about prefixes" {
+@test "the search for neighbours lets no session delete a value that it has not seen" {
+    ctl mode set seen/ causal
+    ctl --session session put seen/a1 mine
+    ctl put seen/a2 theirs
+    [ "$(ctl --session session delete --prefix seen/a)" = 1 ]
+}
+
+@test "a slash alone deletes nothing" {
+    ctl put /registry/k v
+    echo 'a: 1' >f.yaml
+    expect 2 ctl delete --prefix /
+    expect 2 ctl delete --prefix '\x2f' --binary
+    expect 2 ctl batch <<<'delete --prefix /'
+    expect 2 ctl apply f.yaml --prefix / --prune
+    expect 65 ctl txn 'delete --prefix /'
+    [ "$(ctl delete --start / --end 0)" = 1 ]
+}
+
+@test "a rule that covers a neighbour needs --yes" {
+    puts 'web/port 1' 'webmail/password 1'
+    ctl access allow 70001 read other/ --yes
+    expect 65 ctl access allow 70001 read web
+    expect 65 ctl batch <<<'access allow 70001 read web'
+    [[ $(ctl access list) != *web* ]]
+    expect 0 ctl access allow 70001 read web --yes
+    [[ $stderr == *webmail/password* ]]
+}
+
+@test "the lines of a batch get the hint about hidden keys" {
     puts 'app/web/port 80' 'app/db/password x' 'apple 1'
     allow read app/web/
     ctl mode set app/web/seen/ causal
@@ -59,39 +112,44 @@ limited() {
         run --separate-stderr limited batch <<<"${line}web/"
         [ -z "$stderr" ]
     done
-    puts 'db/port 1' 'dbus 1'
-    expect 0 ctl batch <<<'delete --prefix db'
-    [[ $stderr == *'outside db/, such as dbus;'* && $output == $'ok\t2' ]]
 }
 
-@test "a user who may only write deletes a prefix as before" {
+@test "a user who may only write deletes a prefix" {
     puts 'app/a 1' 'apple 1'
     allow write app
     expect 0 limited delete --prefix app
     [[ $output == 2 && -z $stderr ]]
 }
 
-@test "a result that may lack hidden keys gets a warning, except that of list" {
+@test "a prefix that is readable only in part is refused, or shown with a hint" {
     puts 'app/web/port 80' 'app/db/password x'
     allow read app/web/
     ctl mode set app/web/seen/ causal
     echo web/port: 80 >f.yaml
-    for command in 'export @' 'export @ --format env' 'diff 3 --prefix @' 'diff now --prefix @' \
-        'history --prefix @' 'revert --prefix @ 3' 'apply f.yaml @ --dry-run' 'conflicts list @'; do
+    while read -r code command; do
         read -ra words <<<"$command"
-        expect 0 limited "${words[@]/@/app/}"
-        [[ $stderr == *'only a part of the prefix "app/"'* && $output != *password* ]]
+        expect "$code" limited "${words[@]/@/app/}"
+        [[ $stderr == *'prefix "app/"'* && $output != *password* && $output != *'"end"'* ]]
         expect 0 limited "${words[@]/@/app/web/}"
-        [[ $stderr != *'only a part'* ]]
-    done
-    expect 0 limited export
-    [[ $stderr == *'only a part'* && $output == "$(ctl export app/web/)" ]]
+        [[ $stderr != *prefix* ]]
+    done <<END
+77 export @
+77 export @ --format env
+77 revert --prefix @ 3
+77 apply f.yaml @ --dry-run --prune
+0 apply f.yaml @ --dry-run
+0 diff 3 --prefix @
+0 diff now --prefix @
+0 history --prefix @
+0 conflicts list @
+END
+    expect 77 limited export
     expect 0 limited list app/
     [[ -z $stderr && $output == $'app/web/port\t80' ]]
-    # A prefix with several modes is deleted key by key.
+    # A prefix with several modes is deleted key by key, which needs a complete list.
     allow write app/
-    expect 0 limited delete --prefix app/
-    [[ $stderr == *'only a part'* ]]
+    expect 77 limited delete --prefix app/
+    holds node1 app/web/port 80
 }
 
 @test "edit and revert keep the TTL that another user gave a key" {
@@ -110,8 +168,8 @@ limited() {
     limited revert app/k "$good" --once id
     limited revert app/k "$good" --once id -o json | jq -e .duplicate
     ctl delete app/k
-    expect 0 limited revert app/k "$good"
-    [[ $stderr == *'becomes permanent'*"another user's"* ]]
+    expect 65 limited revert app/k "$good"
+    [[ $stderr == *'never expire'*"another user's"* ]]
 }
 
 @test "apply and exec take the prefix in both ways, and revert takes --rev and --at" {

@@ -12,8 +12,8 @@ mode=raft
     start_agent web1 --join "$(invite node1 --agent web)"
     expect 77 ctl --node web1 exec config/ -- true
     [[ $stderr == *'role:web lacks the right read for the whole prefix "config/"'* ]]
-    expect 0 ctl --node web1 export --prefix config/
-    [[ $stderr == *'role:web may read only a part'* ]]
+    expect 77 ctl --node web1 export --prefix config/
+    [[ $stderr == *'role:web lacks the right read'* ]]
 }
 
 @test "finalize warns of the longer history only if it passes cluster version 3" {

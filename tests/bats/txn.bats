@@ -34,13 +34,13 @@ prepare() {
     lacks node1 a
 }
 
-@test "> compares bytes and says so, also in a batch; number() compares numbers" {
+@test "> with a number is refused, also in a batch; number() compares numbers" {
     echo 10 | ctl put stock
-    expect 3 ctl txn 'if stock > 9 then put enough yes else put enough no end'
-    [[ $stderr == *'compares bytes'*'number(stock) > 9'* ]]
-    holds node1 enough no
-    expect 3 ctl batch <<<"txn 'if stock > 9 then'"
-    [[ $stderr == *'number(stock) > 9'* ]]
+    expect 65 ctl txn 'if stock > 9 then put enough yes else put enough no end'
+    [[ $stderr == *'compares bytes'*'number(stock) > N'* ]]
+    lacks node1 enough
+    expect 65 ctl batch <<<"txn 'if stock > 9 then'"
+    [[ $output == *'number(stock) > N'* ]]
     expect 0 ctl txn 'if number(stock) > 9 && number(stock) <= 1e1 && number(none) = 0 then put enough yes'
     [ -z "$stderr" ]
     holds node1 enough yes
@@ -89,10 +89,10 @@ prepare() {
 @test "a cut list is reported in every command and format, and a limit is not" {
     seq -f 'put p/%g v' 1001 | ctl batch >/dev/null
     for n in 1 2 3 4 5 6; do head -c 900000 /dev/zero | tr '\0' v | ctl put "big/$n" -; done
-    warns() { { ctl "$@" 2>&1 >/dev/null || true; } | grep -E 'is cut|omits some keys'; }
+    warns() { { ctl "$@" 2>&1 || true; } | grep -cE 'is cut|omits some keys|too long for a batch'; }
     warns call list '{"prefix":"big/","limit":0}'
     for format in text json raw; do
-        ctl -o $format txn 'list p/' >/dev/null
+        expect 65 ctl -o $format txn 'list p/'
         warns -o $format txn 'list p/'
         warns -o $format txn 'list --start big/'
         for line in 'txn "list p/"' 'list big/' 'list big/ --reverse' '{"op":"list","prefix":"big/"}'; do

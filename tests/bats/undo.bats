@@ -67,9 +67,9 @@ lease_of() {
     [ "$output" = "$(ctl diff 4 --prefix app/)" ]
     expect 0 ctl diff 4 "$good"
     changes=$'+\tapp/a\t1\n~\tapp/b\tbad\t2\n-\tapp/c\tnew'
-    [ "$(ctl revert --prefix app/ 4 --dry-run)" = "$changes" ]
-    [ "$(ctl revert app/b "$good" --dry-run)" = $'~\tapp/b\tbad\t2' ]
-    [ "$(ctl revert --prefix app/ "$good")" = "$changes" ]
+    [ "$(ctl revert --prefix app/ 4 --dry-run -v)" = "$changes" ]
+    [ "$(ctl revert app/b "$good" --dry-run -v)" = $'~\tapp/b\tbad\t2' ]
+    [ "$(ctl revert --prefix app/ "$good" -v)" = "$changes" ]
     [ "$(ctl list -o json | jq .mod_revision | xargs)" = '6 6 4 5' ]
     expect 1 ctl revert --prefix misspelt/ 4
     expect 2 ctl revert --prefix app/
@@ -99,8 +99,8 @@ lease_of() {
     ctl lease revoke "$lease"
     expect 0 ctl revert --prefix app/ "$good"
     [[ -z $output && $stderr == *'app/k is not restored'* ]]
-    expect 0 ctl revert app/k "$good"
-    [[ $stderr == *permanent* ]]
+    expect 65 ctl revert app/k "$good"
+    lacks node1 app/k
 }
 
 @test "backup export prints what export printed, without a daemon" {
@@ -115,8 +115,9 @@ lease_of() {
     eventually ctl backup show folder
     good=$(ctl put a 2 --ttl 1h -v)
     ctl delete a
-    is_deleted() { ctl backup export folder --prefix a | grep -q '"lines":0'; }
+    is_deleted() { ctl backup verify folder | grep -qx "revision.$((good + 1))"; }
     eventually is_deleted
+    expect 1 ctl backup export folder --prefix a
     export DISTDB_NODE=none
     ctl backup export file | cmp - wanted
     ctl backup export folder --at "$good" --prefix a | jq -se '.[0] | .value == "2" and .ttl_ms > 3e6'

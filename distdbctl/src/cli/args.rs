@@ -1,6 +1,6 @@
 //! Parses the command line, and the lines of a batch, into the global flags and a command.
 
-mod redaction;
+pub(crate) mod redaction;
 pub(crate) mod translation;
 
 use std::ffi::OsString;
@@ -50,16 +50,17 @@ pub(crate) enum ArgsError {
 }
 
 impl ArgsError {
-    /// Prints the usage error or the version, and returns the exit code.
-    pub(crate) fn print(&self, is_json: bool) -> CliExitCode {
-        match self {
+    /// Prints the usage error about the command line `words`, or the version. Returns the exit code.
+    pub(crate) fn print(self, words: &[OsString]) -> CliExitCode {
+        let error = match self {
             Self::Parser(error) if error.kind() == ErrorKind::DisplayVersion => {
                 let _ = error.print();
                 return CliExitCode::DONE;
             }
-            Self::Parser(error) => output::print_error(&usage_error(error), is_json, false),
-            Self::ForeignCommand(error) => output::print_error(error, is_json, false),
-        }
+            Self::Parser(error) => usage_error(&error),
+            Self::ForeignCommand(error) => error,
+        };
+        output::print_error(&redaction::in_error(error, words), wants_json(words), false);
         CliExitCode::USAGE
     }
 }
@@ -145,10 +146,15 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     if let Some(source) = value_source(&mut args.command) {
         // A value that follows `--` is taken literally. For example, `put KEY -- -` stores a dash,
         // whereas `put KEY -` reads stdin.
-        let literals = words.iter().skip_while(|word| *word != "--").skip(1);
-        source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
+        source.is_literal = follows_dashes(source, words);
     }
     Ok(args)
+}
+
+/// Whether the command's value comes after a `--` in `words`.
+fn follows_dashes(source: &ValueSourceArgs, words: &[OsString]) -> bool {
+    let literals = words.iter().skip_while(|word| *word != "--").skip(1);
+    source.value.is_some() && literals.last() == source.value.as_ref()
 }
 
 /// Makes a `--node` or `--socket` on the command line override both `DISTDB_SOCKET` and
@@ -217,22 +223,24 @@ impl CommandParser {
         {
             return Ok(Command::Put(PutArgs::plain(key, value)));
         }
-        let mut command = self.parse_with_clap(words)?;
+        let mut command = self.parse_with_clap(&words)?;
         // Stdin carries the batch itself, so a value must be given in the line, and `-` is a
         // literal value.
         let is_missing = match value_source(&mut command) {
             Some(source) => {
-                !std::mem::replace(&mut source.is_literal, true) && source.value.is_none()
+                source.is_literal =
+                    follows_dashes(source, &words) || source.value == Some("-".into());
+                source.value.is_none()
             }
             None => matches!(&command, Command::Txn(txn) if txn.is_from_stdin()),
         };
         if is_missing { Err(CliError::usage("VALUE is missing")) } else { Ok(command) }
     }
 
-    fn parse_with_clap(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
-        let mut matches = parse_ignoring_case(&mut self.definition, &words);
+    fn parse_with_clap(&mut self, words: &[OsString]) -> Result<Command, CliError> {
+        let mut matches = parse_ignoring_case(&mut self.definition, words);
         if matches.is_err()
-            && let Some(translation) = translation::translate(&words)
+            && let Some(translation) = translation::translate(words)
         {
             // `distdbctl batch` prints only an error's message, so append the error's hint (what to
             // type instead) to the message.

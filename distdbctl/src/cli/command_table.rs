@@ -281,7 +281,7 @@ impl Command {
             Self::Members => Ok(status::members()),
             Self::Nodes => Ok(status::nodes()),
             Self::Secret(SecretArgs { action: Some(action) }) => secret::manage(&action),
-            Self::Init(init) => Ok(init::init(&init, None)),
+            Self::Init(init) => Ok(init::init(&init)),
             Self::Member(member) => member::member(member),
             Self::Access(command) => access::access(command),
             Self::Mode(mode) => mode::mode(mode),

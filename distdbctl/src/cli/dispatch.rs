@@ -10,7 +10,7 @@ use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
 use crate::cmd::cluster::upgrade::{self, UpgradeCommand};
-use crate::cmd::cluster::{access, backup, bridge, explain, init, secret, wait};
+use crate::cmd::cluster::{access, backup, bridge, explain, secret, wait};
 use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
@@ -102,7 +102,6 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
             member::prune(&mut client()?, down_for, dry_run, output)
         }
         Command::Access(command) => access::run(&mut client()?, command, output),
-        Command::Init(args) => init::run(&mut client()?, &args, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)

@@ -1,14 +1,13 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command still runs as typed, with the same output and exit code. A warning is considered
+//! The command runs as typed, unless it would then silently do nothing useful. A warning is considered
 //! only if the argument itself looks suspicious, so ordinary commands send no extra request. The
 //! node's local data must then confirm the suspicion, because keys may contain a `*` or end with a
 //! slash. If the node is unreachable, there is no warning. Signs that also occur in ordinary
-//! commands count only on a terminal. The warnings of [`stdin`] need no request.
+//! commands count only on a terminal.
 
 mod rules;
-mod stdin;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -19,11 +18,10 @@ use common::ops::reply::{Get, List};
 use common::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
-use crate::cli::args::CliArgs;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
-use crate::support::operands;
-use crate::term::answer;
+use crate::cli::args::{CliArgs, redaction};
 use crate::term::client::{CliNodeClient, Deadline, decode};
+use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
@@ -54,25 +52,22 @@ struct UsageWarning {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UsageWarningTiming {
+    /// Fail with the message instead of running the command.
+    Refusal,
     /// Print the warning before the command runs. This is for commands that may block or fail.
     Start,
     /// Print the warning after the command has finished, whatever its exit code.
     End,
     /// Print the warning only if the command has found no matching key (exit code 1).
     Miss,
-    /// Print the warning only if the command has exited with 0.
-    Success,
 }
 
 #[derive(Debug)]
 enum UsageWarningCondition {
     Exists(String),
     Missing(String),
-    Empty(String),
     NoKeyBegins(String),
     SomeKeyBegins(String),
-    /// The command has read its value from a stdin that had no data.
-    EmptyStdin,
 }
 
 impl<'a> UsageWarnings<'a> {
@@ -84,21 +79,22 @@ impl<'a> UsageWarnings<'a> {
         // mistakes.
         let setting =
             rules::UsageWarningContext { is_interactive, is_local: globals.host.is_none() };
-        let mut all = Vec::new();
-        if !globals.quiet {
-            all.extend(setting.warnings(&args.command));
-            all.extend(stdin::warning(&args.command));
-        }
+        let mut all = setting.warnings(&args.command);
+        all.retain(|warning| !globals.quiet || warning.timing == UsageWarningTiming::Refusal);
         Self { all, globals, words: words.get(1..).unwrap_or_default() }
     }
 
-    pub(crate) fn warn_before(&self, output: &CliOutputStreams) {
+    /// Refuses the command, or prints the warning that is due before it runs.
+    pub(crate) fn check_before(&self, output: &CliOutputStreams) -> Result<(), CliError> {
+        if let Some(message) = self.message(&[UsageWarningTiming::Refusal]) {
+            return Err(CliError::usage(message));
+        }
         self.warn(&[UsageWarningTiming::Start], output);
+        Ok(())
     }
 
     pub(crate) fn warn_after(&self, exit: CliExitCode, output: &CliOutputStreams) {
         let timings: &[_] = match exit {
-            CliExitCode::DONE => &[UsageWarningTiming::End, UsageWarningTiming::Success],
             CliExitCode::NO => &[UsageWarningTiming::End, UsageWarningTiming::Miss],
             _ => &[UsageWarningTiming::End],
         };
@@ -106,20 +102,27 @@ impl<'a> UsageWarnings<'a> {
     }
 
     fn warn(&self, timings: &[UsageWarningTiming], output: &CliOutputStreams) {
+        if let Some(message) = self.message(timings) {
+            output.note(&message);
+        }
+    }
+
+    /// Returns the first warning with one of `timings` whose conditions hold.
+    fn message(&self, timings: &[UsageWarningTiming]) -> Option<String> {
         let mut probe =
             UsageWarningProbe { globals: &self.globals, client: None, has_failed: false };
         let mut due = self.all.iter().filter(|warning| timings.contains(&warning.timing));
         let is_true = |warning: &&UsageWarning| {
             warning.conditions.iter().all(|condition| probe.check(condition) == Some(true))
         };
-        let Some(UsageWarning { message, suggestion, .. }) = due.find(is_true) else { return };
-        match suggestion
-            .as_ref()
-            .and_then(|suggestion| RewritableCommandLine::own(self.words).map(suggestion))
-        {
-            Some(line) => output.note(&format!("{message}; did you mean: {line}")),
-            None => output.note(message),
-        }
+        let UsageWarning { message, suggestion, .. } = due.find(is_true)?;
+        let message = redaction::in_message(message, self.words);
+        let line =
+            suggestion.as_ref().and_then(|fix| RewritableCommandLine::own(self.words).map(fix));
+        Some(match line {
+            Some(line) => format!("{message}; did you mean: {line}"),
+            None => message,
+        })
     }
 }
 
@@ -158,10 +161,8 @@ impl UsageWarningProbe<'_> {
         Some(match condition {
             UsageWarningCondition::Exists(key) => self.get(key)?.found,
             UsageWarningCondition::Missing(key) => !self.get(key)?.found,
-            UsageWarningCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
             UsageWarningCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
             UsageWarningCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
-            UsageWarningCondition::EmptyStdin => operands::has_read_empty_stdin(),
         })
     }
 

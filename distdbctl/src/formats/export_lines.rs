@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize, Serializer};
 /// The smallest TTL that an export gives a key, even if its lease is about to expire.
 pub(crate) const TTL_MS_MIN: u64 = 1_000;
 
-/// One line of an export: a key with its value, or with one element of its set. The value is in
-/// `value` if it is text, and otherwise in `value_b64`.
+/// One line of an export: a key with its value, one of its siblings, or one element of its set. The
+/// value is in `value` if it is text, and otherwise in `value_b64`.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExportLine {
     #[serde(flatten, serialize_with = "key_field")]
@@ -21,10 +21,14 @@ pub(crate) struct ExportLine {
     pub(crate) mode: Mode,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) element: bool,
+    /// Whether the value is one of several concurrent values of the key. The latest comes last.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) sibling: bool,
     /// The remaining time of the key's lease; `None` if the key has no lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl_ms: Option<u64>,
-    #[serde(skip)]
+    /// The lease of a key whose TTL is hidden from the user, so that `import` refuses the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lease: Option<LeaseId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<TextBytes>,
@@ -42,7 +46,7 @@ impl ExportLine {
     ) -> Self {
         let ttl_ms = ttl_ms.map(|ms| ms.max(TTL_MS_MIN));
         let (value, value_b64) = bytes::split(value);
-        Self { key, mode, element, ttl_ms, lease: None, value, value_b64 }
+        Self { key, mode, element, sibling: false, ttl_ms, lease: None, value, value_b64 }
     }
 }
 

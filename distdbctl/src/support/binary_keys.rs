@@ -39,6 +39,11 @@ impl BinaryKeysFlag {
         })
     }
 
+    /// Parses a prefix into the bytes that its keys begin with.
+    pub(crate) fn prefix(self, text: &OsStr) -> Result<Vec<u8>, CliError> {
+        if self.is_on { unescaped(text) } else { arguments::prefix(text).map(String::into_bytes) }
+    }
+
     /// Parses the range of the keys with `prefix`, from `start` up to but excluding `end`.
     pub(crate) fn span(
         self,
@@ -102,6 +107,18 @@ pub(crate) fn has_any(
         }) => Ok(false),
         page => Ok(page?.omitted.is_some()),
     }
+}
+
+/// Fails if a binary key has `prefix`, because no environment variable could be named after it.
+pub(crate) fn refuse_as_variables(
+    client: &mut CliNodeClient,
+    prefix: &str,
+) -> Result<(), CliError> {
+    if !has_any(client, prefix, None)? {
+        return Ok(());
+    }
+    let message = format!("a binary key has the prefix {prefix:?}, and can't be a variable");
+    Err(Failure::bad_request(message).with_hint("find it with list --binary, and move it").into())
 }
 
 /// Reads only the binary keys of a prefix, page by page.

@@ -41,8 +41,8 @@ pub(crate) struct ValueSourceArgs {
     /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
-    /// Whether a value of `-` means the text "-" instead of "read stdin". That is so after `--` on
-    /// the command line, and for the commands in a batch.
+    /// Whether the value is stored as typed, even if it is `-` or `@FILE`. That is so after `--`,
+    /// and for `-` in a batch.
     #[arg(skip)]
     pub(crate) is_literal: bool,
 }

@@ -19,13 +19,12 @@ use common::ops::request::Request;
 use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 use common::ops::status::Hello;
-use serde::de::IgnoredAny;
 
-use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::support::key_snapshot::prefetch::KeyPrefetcher;
+use crate::support::{binary_keys, prefix_checks};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -253,21 +252,11 @@ impl LazyKeyValueSnapshot {
     /// If `selection` is a prefix, fails unless the user may read all keys with that prefix. The
     /// node would otherwise silently omit the forbidden keys from the list.
     fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
-        let (true, Selection::Prefix(prefix), Some(key)) =
-            (self.is_limited, selection, probe(selection))
-        else {
-            return Ok(());
-        };
-        match self.client.call::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
-            Err(error) if error.code == CliErrorCode::Node(ErrorCode::Denied) => {
-                let who = denied_party(&error);
-                let message = format!(
-                    "{who} lacks the right read for the whole prefix {prefix:?}, so the result \
-                     would be incomplete"
-                );
-                Err(CliError { message, ..error })
+        match selection {
+            Selection::Prefix(prefix) if self.is_limited => {
+                prefix_checks::require_readable(&mut self.client, prefix)
             }
-            outcome => outcome.map(drop),
+            Selection::Prefix(_) | Selection::Key(_) => Ok(()),
         }
     }
 

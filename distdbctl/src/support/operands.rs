@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
 use std::os::unix::ffi::OsStrExt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::Path;
 
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
@@ -38,45 +38,55 @@ pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
 /// Returns the value from the command line, or reads it from stdin if it is missing or `-`.
 pub(crate) fn value(source: &ValueSourceArgs) -> Result<Value, CliError> {
     match &source.value {
-        Some(value) if source.is_literal || value != "-" => {
-            checked_value(value.as_bytes().to_vec())
+        Some(value) if source.is_literal => value_of(value),
+        Some(value) if value == "-" => read_value(),
+        Some(value) if names_file(value) => {
+            let hint = "to store the file's contents, replace VALUE with <FILE; to store the text, \
+                        write -- before it";
+            Err(CliError::usage("VALUE has the form @FILE, and that file exists").with_hint(hint))
         }
+        Some(value) => value_of(value),
         None if stdin().is_terminal() => {
             Err(CliError::usage("VALUE is missing, and stdin is a terminal").with_hint(
                 "pass VALUE, redirect a file with < FILE, or use '-' to read from the terminal",
             ))
         }
-        None | Some(_) => checked_value(read_value()?),
+        // In `while read key value; do put $key $value; done <FILE`, an empty `$value` leaves the
+        // rest of FILE on stdin. A pipe has no position, so `tell` fails for it.
+        None if rustix::fs::tell(stdin()).is_ok_and(|position| position > 0) => {
+            let message = "VALUE is missing, and stdin is a file that has been partly read";
+            let hint =
+                r#"quote the variable, as in -- "$value", or use '-' for the rest of the file"#;
+            Err(Failure::bad_request(message).with_hint(hint).into())
+        }
+        None => read_value(),
     }
 }
 
-fn read_value() -> Result<Vec<u8>, CliError> {
+/// Whether `value` is `@FILE`, by which curl and Consul read a value from a file.
+fn names_file(value: &OsStr) -> bool {
+    let path = value.as_bytes().strip_prefix(b"@").map(|path| Path::new(OsStr::from_bytes(path)));
+    path.is_some_and(|path| path.exists() && !path.is_dir())
+}
+
+/// Reads the value from stdin. An empty pipe or file is refused, because a failed command leaves
+/// one, as in `false | distdbctl put KEY`.
+fn read_value() -> Result<Value, CliError> {
     let mut bytes = Vec::new();
     // Read one byte past the limit, to distinguish a value that is too long from one that just
     // fits.
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
-    match limited.read_to_end(&mut bytes) {
-        Ok(length) => {
-            HAS_READ_EMPTY_STDIN.store(length == 0 && !stdin().is_terminal(), Ordering::Relaxed);
-            Ok(bytes)
-        }
-        Err(error) => {
-            Err(CliError::new(LocalErrorCode::Input, format!("can't read stdin: {error}")))
-        }
+    limited.read_to_end(&mut bytes).map_err(|error| {
+        CliError::new(LocalErrorCode::Input, format!("can't read stdin: {error}"))
+    })?;
+    if bytes.is_empty() && !stdin().is_terminal() {
+        let hint = "check the command that should give the value, or pass VALUE as an argument of \
+                    its own, with '' for an empty one";
+        return Err(Failure::bad_request("stdin is empty, so nothing was stored")
+            .with_hint(hint)
+            .into());
     }
-}
-
-/// Whether the value was read from an empty stdin. A global is enough, because a process reads at
-/// most one value from stdin.
-static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
-
-/// Whether [`value`] read an empty value from a pipe or file on stdin.
-///
-/// That usually means that `cmd` has failed in `cmd | distdbctl put KEY`. It can also happen with
-/// `distdbctl put KEY $(cmd)`. If `cmd` prints nothing, the shell passes no value, so `put` reads
-/// stdin.
-pub(crate) fn has_read_empty_stdin() -> bool {
-    HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
+    checked_value(bytes)
 }
 
 pub(crate) fn checked_value(bytes: Vec<u8>) -> Result<Value, CliError> {

@@ -148,7 +148,7 @@ impl PrefixSnapshot {
         let keys: Vec<_> = changes.iter().map(|change| change.key.as_str()).collect();
         halts::warn_of_change(client, &keys, output);
         if is_dry_run {
-            return output.answer(&differences::listed(changes)?);
+            return output.answer(&differences::changed(changes, output)?);
         }
         let done: Transacted = client.call(&request).map_err(explain)?;
         if !done.succeeded {
@@ -159,7 +159,8 @@ impl PrefixSnapshot {
             let error = CliError::from(Failure::new(ErrorCode::ConditionFailed, message));
             return Err(error.with_hint("check its history, and try again").applied(Applied::No));
         }
-        let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
+        let printed =
+            output.answer(&differences::changed(changes, output)?).and_then(|_| output.flush());
         printed.map_err(|error| error.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
         Ok(CliExitCode::DONE)

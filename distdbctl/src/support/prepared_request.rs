@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use common::ops::failure::Applied;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
@@ -22,6 +23,9 @@ pub(crate) type ReplyDecoder =
 /// Rewords an error, with context that only the command has.
 pub(crate) type ErrorExplainer = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
 
+/// Queries the node before a request is sent, and fails if the request would do harm.
+pub(crate) type RequestPrecheck = Box<dyn Fn(&mut CliNodeClient) -> Result<(), CliError> + Send>;
+
 /// A command's request, and how its reply is turned into output.
 pub(crate) struct PreparedRequest {
     pub(crate) request: Request,
@@ -29,8 +33,7 @@ pub(crate) struct PreparedRequest {
     pub(crate) view: ReplyDecoder,
     /// Improves the error of a request that failed.
     pub(crate) explain: ErrorExplainer,
-    /// Warnings about the command's input.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) precheck: Option<RequestPrecheck>,
     pub(crate) if_exists: bool,
 }
 
@@ -61,7 +64,7 @@ impl PreparedRequest {
             once: None,
             view,
             explain: Arc::new(|error| error),
-            warnings: Vec::new(),
+            precheck: None,
             if_exists: false,
         }
     }
@@ -75,6 +78,23 @@ impl PreparedRequest {
         let explain: ErrorExplainer = Arc::new(explain);
         let of_view = Arc::clone(&explain);
         Self { view: Box::new(move |line| view(line).map_err(&*of_view)), explain, ..self }
+    }
+
+    /// Sends the request only if `check` succeeds. In a batch, that waits for all earlier lines, so
+    /// add a check only to the requests that need it.
+    pub(crate) fn checking(
+        self,
+        check: impl Fn(&mut CliNodeClient) -> Result<(), CliError> + Send + 'static,
+    ) -> Self {
+        let applied = self.request.may_change().then_some(Applied::No);
+        let check =
+            move |client: &mut _| check(client).map_err(|error| CliError { applied, ..error });
+        Self { precheck: Some(Box::new(check)), ..self }
+    }
+
+    /// Runs the check that [`Self::checking`] has added, if any.
+    pub(crate) fn check(&self, client: &mut CliNodeClient) -> Result<(), CliError> {
+        self.precheck.as_ref().map_or(Ok(()), |check| check(client))
     }
 
     /// Applies `--once`: the request executes at most once under that id, across all clients.
@@ -99,9 +119,7 @@ impl PreparedRequest {
         client: &mut CliNodeClient,
         output: &mut CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
-        for warning in &self.warnings {
-            output.note(warning);
-        }
+        self.check(client)?;
         let mut exit = CliExitCode::DONE;
         let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
         loop {

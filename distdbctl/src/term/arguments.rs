@@ -32,7 +32,7 @@ pub(crate) fn prefix(text: &OsStr) -> Result<String, CliError> {
 }
 
 pub(crate) fn utf8(text: &OsStr) -> Result<&str, CliError> {
-    let wrong = || Failure::bad_request(format!("key {text:?} is not UTF-8")).into();
+    let wrong = || Failure::bad_request("the key is not UTF-8").into();
     text.to_str().ok_or_else(wrong)
 }
 

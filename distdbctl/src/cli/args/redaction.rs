@@ -1,10 +1,12 @@
-//! Keeps secrets out of usage errors, which quote the refused argument and often end up in logs.
+//! Keeps secrets out of errors, which quote the refused argument and often end up in logs.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::formats::excerpt::excerpt;
+use crate::formats::excerpt::{excerpt, hides_values};
+use crate::term::error::CliError;
+use crate::term::quoting::quoted;
 
 /// The longest unknown word of lowercase letters that a usage error repeats in full. A longer one
 /// is more likely a passphrase than a mistyped flag or command.
@@ -18,12 +20,37 @@ const SHOWN_CHARS: usize = 5;
 /// number is longer, so a longer value may be a secret.
 const TYPED_VALUE_BYTES_MAX: usize = 48;
 
+/// Applies [`in_message`] to the message and the hint of `error`.
+pub(crate) fn in_error(error: CliError, words: &[OsString]) -> CliError {
+    let message = in_message(&error.message, words);
+    let hint = error.hint.as_deref().map(|hint| in_message(hint, words).into());
+    CliError { message, hint, ..error }
+}
+
+/// Off a terminal, removes from `message` what follows `=` in each operand among `words`. The user
+/// may have typed `NAME=VALUE` where a key belongs, and many messages repeat the key.
+pub(crate) fn in_message(message: &str, words: &[OsString]) -> String {
+    let mut message = message.to_owned();
+    for word in words.iter().filter(|_| hides_values()) {
+        let text = word.to_string_lossy();
+        let Some((name, value)) = text.split_once('=') else { continue };
+        let is_comparison = name.ends_with(['<', '>', '!']);
+        if name.starts_with('-') || is_comparison || value.is_empty() {
+            continue;
+        }
+        for spelling in [quoted(word), format!("{text:?}"), text.to_string()] {
+            message = message.replace(&spelling, &format!("{name}=..."));
+        }
+    }
+    message
+}
+
 /// Renders clap's error, shortening the refused argument if it could be a secret.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others repeat only the names of flags")]
 pub(super) fn render(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let (context, shorten): (_, fn(&str) -> String) = match error.kind() {
-        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, shorten_unless_name),
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, shorten_unexpected),
         ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, shorten_unless_name),
         // A flag's value may be a secret too: clap reads a secret that starts with a dash, such as
         // `-oXYZ`, as the flag `-o` with the value `XYZ`.
@@ -38,7 +65,9 @@ pub(super) fn render(error: &clap::Error) -> String {
     // argument in the same way, so that `replace` finds it in `text`.
     let rendered = clap::builder::StyledStr::from(refused).to_string();
     let shown = shorten(&rendered);
-    if shown == rendered { text } else { text.replace(&rendered, &shown) }
+    // Match only the quotations of the argument, because a short one may also occur in other words.
+    let text = text.replace(&format!("'{rendered}'"), &format!("'{shown}'"));
+    text.replace(&format!("'-- {rendered}'"), &format!("'-- {shown}'"))
 }
 
 /// The shortest word that counts as a possible secret, and is hidden in a suggested command. Random
@@ -47,8 +76,11 @@ const TOKEN_BYTES_MIN: usize = 16;
 
 /// Whether `value` contains what looks like a token, a generated password or a PEM key. When an
 /// error message suggests a corrected command, it hides only such values, so that most suggestions
-/// can be pasted as they are.
+/// can be pasted as they are. Off a terminal, every value but the empty one counts as a secret.
 pub(super) fn looks_secret(value: &OsStr) -> bool {
+    if hides_values() {
+        return !value.is_empty();
+    }
     let is_separator = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+-_".contains(byte);
     let is_token = |word: &[u8]| {
         let is_plain = word.iter().all(|byte| !byte.is_ascii_digit() && !byte.is_ascii_uppercase());
@@ -58,12 +90,21 @@ pub(super) fn looks_secret(value: &OsStr) -> bool {
     bytes.starts_with(b"-----BEGIN") || bytes.split(is_separator).any(is_token)
 }
 
+/// Shortens an argument that the command has no place for. Unless it is a flag, it may be a part of
+/// an unquoted value.
+fn shorten_unexpected(word: &str) -> String {
+    if hides_values() && !word.starts_with('-') { excerpt(word) } else { shorten_unless_name(word) }
+}
+
 /// Shortens a refused argument to its first characters, so that a usage error reveals no secret. A
 /// word that looks like the name of a flag or command is returned unchanged.
 fn shorten_unless_name(word: &str) -> String {
     let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte == b'-' || byte == b'_';
     if word.len() <= NAME_BYTES_MAX && word.bytes().all(is_name_byte) {
         return word.to_owned();
+    }
+    if hides_values() {
+        return excerpt(word);
     }
     let dashes = word.bytes().take(SHOWN_CHARS).take_while(|byte| *byte == b'-').count();
     let first_line = word.chars().take_while(|character| !character.is_control());

@@ -5,16 +5,16 @@ use std::os::unix::ffi::OsStringExt;
 
 use common::client::pipeline::Asked;
 use common::ops::Id;
-use common::ops::failure::Failure;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::ReplyLine;
 use common::ops::request::{Call, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::cli::args::CommandParser;
+use crate::cli::args::{CommandParser, redaction};
 use crate::cli::command_table::Command;
 use crate::cmd::data::call;
-use crate::support::prepared_request::{PreparedRequest, ReplyDecoder};
+use crate::support::prepared_request::{PreparedRequest, ReplyDecoder, RequestPrecheck};
 use crate::support::printing::truncation;
 use crate::term::answer::PrintableAnswer;
 use crate::term::client::decode;
@@ -23,18 +23,25 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::OutputFormat;
 use crate::term::output::CliOutputStreams;
 
+/// One input line of `distdbctl batch`, ready to be sent.
+pub(super) struct BatchRequest {
+    pub(super) outgoing: Asked,
+    pub(super) format: BatchReplyFormat,
+    pub(super) precheck: Option<RequestPrecheck>,
+}
+
 /// How to print the node's reply to one input line of `distdbctl batch`. Each variant's `Request`
-/// is `Some` only for a request that lists keys, and is used to warn if the list was truncated.
+/// is `Some` only for a request that lists keys, and is used to detect a truncated list.
 pub(super) enum BatchReplyFormat {
     /// The batch line was a distdbctl command such as `get KEY`, not JSON. Holds the decoder that
-    /// formats the reply, the warnings to print before it, and the request if it lists keys.
-    Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
+    /// formats the reply, and the request if it lists keys.
+    Command(ReplyDecoder, Option<Box<Request>>),
     /// The line was a JSON request: print the reply as JSON, with the line's original id.
     Line(Option<Id>, Option<Box<Request>>),
 }
 
 /// Parses a line that is a JSON request of the protocol, and replaces its id with `id`.
-pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat), CliError> {
+pub(super) fn request(line: &[u8], id: u64) -> Result<BatchRequest, CliError> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
     let mut members =
         members.map_err(|error| bad_request(format!("not a JSON object: {error}")))?;
@@ -49,21 +56,28 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat),
     let (request, may_change) = call::understand(&line);
     let list = request.filter(Request::lists).map(Box::new);
     line.push(b'\n');
-    Ok((Asked::Line { line, may_change }, BatchReplyFormat::Line(own_id, list)))
+    let outgoing = Asked::Line { line, may_change };
+    Ok(BatchRequest { outgoing, format: BatchReplyFormat::Line(own_id, list), precheck: None })
 }
 
 pub(super) fn command(
     reader: &mut CommandParser,
     check: impl FnOnce(&Command),
     words: Vec<Vec<u8>>,
-) -> Result<(Asked, BatchReplyFormat), CliError> {
-    let words = words.into_iter().map(OsString::from_vec).collect();
-    let command = reader.read(words)?;
-    check(&command);
-    let PreparedRequest { request, once, view, warnings, .. } = command.into_request()?;
+) -> Result<BatchRequest, CliError> {
+    let words: Vec<_> = words.into_iter().map(OsString::from_vec).collect();
+    let has_equals = |word: &&OsString| memchr::memchr(b'=', word.as_encoded_bytes()).is_some();
+    let with_equals: Vec<_> = words.iter().filter(has_equals).cloned().collect();
+    let prepared = reader.read(words).inspect(check).and_then(Command::into_request);
+    let mut prepared = prepared.map_err(|error| redaction::in_error(error, &with_equals))?;
+    if !with_equals.is_empty() {
+        prepared = prepared.explaining(move |error| redaction::in_error(error, &with_equals));
+    }
+    let PreparedRequest { request, once, view, precheck, .. } = prepared;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
-    Ok((Asked::Command(Box::new(call)), BatchReplyFormat::Command(view, warnings, list)))
+    let outgoing = Asked::Command(Box::new(call));
+    Ok(BatchRequest { outgoing, format: BatchReplyFormat::Command(view, list), precheck })
 }
 
 fn bad_request(message: String) -> CliError {
@@ -84,13 +98,14 @@ impl BatchReplyFormat {
         output: &mut CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
         let (exit, id) = match self {
-            Self::Command(view, mut warnings, list) => {
+            Self::Command(view, list) => {
+                if list.is_some_and(|list| truncation::has_next_page(*list, reply)) {
+                    let message = "the list is too long for a batch; run the command alone";
+                    let error = Failure::new(ErrorCode::TooLarge, message);
+                    return print_refusal(error.into(), false, output);
+                }
                 let outcome = view(reply);
-                warnings.extend(list.and_then(|list| truncation::in_batch(*list, reply)));
-                warnings.extend(
-                    outcome.iter().filter_map(|answer| answer.warning().map(str::to_owned)),
-                );
-                for warning in &warnings {
+                if let Some(warning) = outcome.as_ref().ok().and_then(|answer| answer.warning()) {
                     output.note(warning);
                 }
                 match (outcome, output.format() == OutputFormat::Json) {
@@ -101,10 +116,13 @@ impl BatchReplyFormat {
                 }
             }
             Self::Line(id, list) => {
-                if let Some(warning) = list.and_then(|list| truncation::in_reply(*list, reply)) {
-                    output.note(&warning);
+                match list.and_then(|list| truncation::in_reply(*list, reply)) {
+                    Some(warning) => {
+                        output.note(&warning);
+                        (CliExitCode::BAD_DATA, id)
+                    }
+                    None => (exit_code_of_reply(reply), id),
                 }
-                (exit_code_of_reply(reply), id)
             }
         };
         let reply: Result<ReplyLine<Value>, _> = serde_json::from_slice(reply);
@@ -170,7 +188,7 @@ mod tests {
     fn read(line: &str) -> Result<Call, CliError> {
         let mut words = ShellWords::default();
         assert_eq!(words.read(line.as_bytes()), Ok(true));
-        match command(&mut CommandParser::new(), |_| (), words.finish(false))?.0 {
+        match command(&mut CommandParser::new(), |_| (), words.finish(false))?.outgoing {
             Asked::Command(call) => Ok(*call),
             Asked::Line { .. } => panic!("{line} is a command"),
         }

@@ -1,35 +1,31 @@
-//! Gives the lines of a batch the warnings of [`prefix_warnings`] and [`clock_warning`].
+//! Gives the lines of a batch the checks and hints that need a query of the node.
 
 use crate::cli::command_table::Command;
 use crate::cmd::cluster::access;
 use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
-use crate::support::{operands, prefix_warnings};
+use crate::support::{operands, prefix_checks};
 use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Only this many `delete --prefix` lines per batch are checked for a prefix that matches more keys
-/// than intended. Each check queries the node and stalls the batch, which may have thousands of
-/// such lines.
-const CHECKED_DELETES_MAX: usize = 16;
+/// Only this many `access` lines per batch are checked for users who lose access. Each check
+/// queries the node and stalls the batch.
 const CHECKED_RULES_MAX: usize = 16;
 
-/// Warns about likely mistakes in a batch, such as a wrong prefix. It detects them by querying the
-/// node.
+/// Queries the node about the lines of a batch.
 ///
 /// The queries use a separate connection, opened on first use. So they may not see the effects of
 /// earlier lines that are still in flight.
 pub(super) struct BatchPrefixChecker {
-    client: CliNodeClient,
+    pub(super) client: CliNodeClient,
     style: StderrMessageStyle,
-    deletes_left: usize,
     rules_left: usize,
 }
 
 impl BatchPrefixChecker {
     pub(super) fn new(client: CliNodeClient, style: StderrMessageStyle) -> Self {
-        Self { client, style, deletes_left: CHECKED_DELETES_MAX, rules_left: CHECKED_RULES_MAX }
+        Self { client, style, rules_left: CHECKED_RULES_MAX }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others don't cover a prefix")]
@@ -43,16 +39,6 @@ impl BatchPrefixChecker {
             }
             Command::Diff(diff) => &diff.prefix,
             Command::Conflicts(ConflictsCommand::List { prefix }) => prefix,
-            Command::Delete(delete) if self.deletes_left > 0 => {
-                let whole = delete.whole_prefix();
-                if let Some(prefix) =
-                    whole.filter(|prefix| prefix_warnings::lacks_separator(prefix))
-                {
-                    prefix_warnings::if_ambiguous_at_node(&mut self.client, prefix, &output());
-                    self.deletes_left -= 1;
-                }
-                return;
-            }
             Command::Access(command) if self.rules_left > 0 => {
                 self.rules_left -= 1;
                 return access::warn_of_effects(&mut self.client, command, &output());
@@ -60,7 +46,7 @@ impl BatchPrefixChecker {
             _ => return,
         };
         if let Ok(prefix) = operands::prefix(read.as_deref()) {
-            prefix_warnings::if_partly_hidden(&mut self.client, &prefix, &output());
+            prefix_checks::note_if_partly_hidden(&mut self.client, &prefix, &output());
         }
     }
 }

@@ -11,7 +11,7 @@ use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::text::{self, CONVERT_HINT};
 
 use crate::cli::args::CommandParser;
-use crate::cli::batch::line::{self, BatchReplyFormat};
+use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};
 use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::words::ShellWords;
 use crate::formats::json_nesting::JsonNesting;
@@ -34,6 +34,8 @@ pub(super) struct BatchScript {
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
     open: Option<PartialBatchCommand>,
+    /// A request whose precheck must see the effects of all earlier lines, and waits for them.
+    deferred: Option<BatchRequest>,
 }
 
 /// A command of which only the first lines have been read.
@@ -58,6 +60,9 @@ impl PipelineRequestSource for BatchScript {
     }
 
     fn next(&mut self, id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
+        if let Some(request) = self.deferred.take() {
+            return self.checked(request);
+        }
         let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
         let mut line = Vec::new();
         match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
@@ -79,7 +84,20 @@ impl PipelineRequestSource for BatchScript {
 impl BatchScript {
     pub(super) fn new(input: PipelineInput, checker: BatchPrefixChecker) -> Self {
         let reader = CommandParser::new();
-        Self { input, reader, checker, lines_read: 0, is_crlf: false, open: None }
+        Self { input, reader, checker, lines_read: 0, is_crlf: false, open: None, deferred: None }
+    }
+
+    /// Runs the precheck of `request`, if it has one, and yields the request or its refusal.
+    fn checked(&mut self, request: BatchRequest) -> PipelineReadOutcome<BatchReplyFormat> {
+        let BatchRequest { outgoing, format, precheck } = request;
+        match precheck.map_or(Ok(()), |check| check(&mut self.checker.client)) {
+            Ok(()) => PipelineReadOutcome::Request(outgoing, format),
+            Err(error) => PipelineReadOutcome::Refused(InvalidInputLine {
+                error,
+                is_json: false,
+                is_last: false,
+            }),
+        }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
@@ -145,12 +163,16 @@ impl BatchScript {
             // Refuse a request that exceeds the protocol's line limit. Encoding makes a command at
             // most six times as long, so a command below an eighth of the limit needs no exact
             // check.
-            Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
+            Ok(request) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&request.outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let error = at_line(open.first_line, why);
                 PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: false })
             }
-            Ok((outgoing, format)) => PipelineReadOutcome::Request(outgoing, format),
+            Ok(request) if request.precheck.is_some() => {
+                self.deferred = Some(request);
+                PipelineReadOutcome::Barrier
+            }
+            Ok(request) => self.checked(request),
             Err(error) if is_end_ambiguous => {
                 let line = open.first_line;
                 let message = format!("line {line}: {error}; a quote may need a backslash");

@@ -1,7 +1,6 @@
 //! The rules that recognize a likely mistake in the arguments of each command.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{IsTerminal, stdin};
 use std::path::Path;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;
@@ -20,7 +19,7 @@ use crate::cmd::data::put::PutArgs;
 use crate::cmd::data::txn::TxnArgs;
 use crate::cmd::data::watch::flags::WatchArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
-use crate::formats::excerpt::excerpt;
+use crate::formats::excerpt::hides_values;
 use crate::support::flags::ValueSourceArgs;
 use crate::term::quoting::quoted;
 
@@ -77,17 +76,12 @@ impl UsageWarningContext {
             Command::Delete(DeleteArgs { key: Some(key), .. }) => {
                 self.key(key, UsageWarningTiming::Miss, with_prefix)
             }
-            Command::Watch(WatchArgs { key: Some(key), prefix: false, .. }) => {
-                self.key(key, UsageWarningTiming::Start, |line, key, prefix| {
-                    line.replacing(key, prefix).with_flag("--prefix", None)
-                })
-            }
+            Command::Watch(watch) => self.watch(watch),
             Command::Wait(wait) => match wait.words.as_slice() {
                 [what, key] if what == "key" => wait_key_warnings(key),
                 _ => Vec::new(),
             },
-            Command::Watch(WatchArgs { key: prefix, .. })
-            | Command::Sync(SyncArgs { prefix, .. }) => {
+            Command::Sync(SyncArgs { prefix, .. }) => {
                 self.prefix(prefix.as_deref(), UsageWarningTiming::Start)
             }
             Command::Delete(DeleteArgs { prefix, .. }) => {
@@ -98,18 +92,14 @@ impl UsageWarningContext {
             | Command::Conflicts(ConflictsCommand::List { prefix }) => {
                 self.prefix(prefix.as_deref(), UsageWarningTiming::End)
             }
-            Command::Export(export) => self.export(export.prefix.as_deref()),
             Command::Mode(ModeCommand::Set { prefix, .. }) => {
-                pattern_warnings(prefix, UsageWarningTiming::End)
+                pattern_warnings(prefix, timing_for_pattern(prefix))
             }
             Command::Access(AccessCommand::Allow { prefix: Some(prefix), .. }) => {
                 pattern_warnings(prefix.as_ref(), UsageWarningTiming::Start)
             }
-            Command::Put(put) => missing_value_warning(put)
-                .into_iter()
-                .chain(file_as_value_warning(&put.source))
-                .collect(),
-            Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))
+            Command::Put(PutArgs { source, .. })
+            | Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))
             | Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
                 source, ..
             })) => file_as_value_warning(source).into_iter().collect(),
@@ -118,6 +108,17 @@ impl UsageWarningContext {
             }
             _ => Vec::new(),
         }
+    }
+
+    fn watch(self, watch: &WatchArgs) -> Vec<UsageWarning> {
+        let Some(key) = watch.key.as_deref() else { return Vec::new() };
+        let timing = timing_for_pattern(key);
+        if watch.is_of_prefix() {
+            return self.prefix(Some(key), timing);
+        }
+        self.key(key, timing, |line, key, prefix| {
+            line.replacing(key, prefix).with_flag("--prefix", None)
+        })
     }
 
     fn list(self, list: &ListArgs) -> Vec<UsageWarning> {
@@ -183,12 +184,8 @@ impl UsageWarningContext {
             }];
         }
         let folder = if looks_like_prefix { key.to_owned() } else { format!("{key}/") };
-        let below = if looks_like_prefix && timing == UsageWarningTiming::Start {
-            missing(", and without --prefix the keys below it are not watched")
-        } else {
-            missing(", but there are keys below it")
-                .given(UsageWarningCondition::SomeKeyBegins(folder.clone()))
-        };
+        let below = missing(", but there are keys below it")
+            .given(UsageWarningCondition::SomeKeyBegins(folder.clone()));
         let mut warnings = vec![meaning(below, &folder)];
         if self.checks_ordinary_arguments() {
             let other = toggle_leading_slash(key);
@@ -217,23 +214,13 @@ impl UsageWarningContext {
         }
         warnings
     }
+}
 
-    /// Returns the possible warnings about the argument of `export PREFIX`. Users may mistake it
-    /// for the output file, so this also warns if it matches no key and doesn't end with a slash.
-    fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
-        let mut warnings = self.prefix(word, UsageWarningTiming::End);
-        let Some(prefix) = word.and_then(OsStr::to_str) else { return warnings };
-        if prefix.is_empty() || prefix.ends_with('/') {
-            return warnings;
-        }
-        if prefix == "-" || Path::new(prefix).extension().is_some() || Path::new(prefix).is_file() {
-            warnings.push(output_file(prefix));
-        } else if self.is_local {
-            let detail = ", so the export is empty; export takes a prefix, and writes to stdout";
-            warnings.push(no_key_begins(prefix, UsageWarningTiming::End, detail));
-        }
-        warnings
-    }
+/// Returns when to report the key or prefix `word` of `watch` or `mode set`. With a pattern such as
+/// `app/*`, these commands would succeed without ever applying to a key, so they are refused.
+fn timing_for_pattern(word: &OsStr) -> UsageWarningTiming {
+    let is_pattern = word.as_encoded_bytes().ends_with(b"*");
+    if is_pattern { UsageWarningTiming::Refusal } else { UsageWarningTiming::Start }
 }
 
 fn revision_zero() -> UsageWarning {
@@ -302,33 +289,6 @@ fn toggle_leading_slash(key: &str) -> String {
     key.strip_prefix('/').map_or_else(|| format!("/{key}"), str::to_owned)
 }
 
-/// Warns about `put KEY=VALUE` and `put FILE`, where distdbctl takes the only argument as the key
-/// and reads the value from stdin. There is no warning if a pipe supplies a non-empty value.
-fn missing_value_warning(put: &PutArgs) -> Option<UsageWarning> {
-    let word = put.key.to_str().filter(|_| put.source.value.is_none())?;
-    let pair = word.split_once('=').filter(|(key, _)| !key.is_empty());
-    if pair.is_none() && !(is_text_file_name(word) && Path::new(word).is_file()) {
-        return None;
-    }
-    let shown = match pair {
-        Some((key, value)) => quoted(format!("{key}={}", excerpt(value)).as_ref()),
-        None => quoted(&put.key),
-    };
-    let warning = if stdin().is_terminal() {
-        UsageWarning::new(UsageWarningTiming::Start, format!("{shown} is taken as the key"))
-    } else {
-        let message = format!("the key {shown} now has an empty value, from stdin");
-        UsageWarning::new(UsageWarningTiming::End, message)
-            .given(UsageWarningCondition::Empty(word.to_owned()))
-    };
-    let pair = pair.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let file = put.key.clone();
-    Some(warning.suggesting(move |line| match &pair {
-        Some((key, value)) => line.without_last_operand().with_operand(key).with_operand(value),
-        None => line.with_redirection('<', &file),
-    }))
-}
-
 /// Whether `word` is the name of a text or configuration file, without a directory.
 fn is_text_file_name(word: &str) -> bool {
     let parts = word.strip_prefix("./").unwrap_or(word).rsplit_once('.');
@@ -337,15 +297,17 @@ fn is_text_file_name(word: &str) -> bool {
     })
 }
 
-/// Warns if a value such as `@FILE` or `config.json` names an existing file: distdbctl stores that
-/// text, not the file's contents. Without `@`, only text files in the current directory count, so
-/// `/etc/app.json` gets no warning.
+/// Warns if a value such as `config.json` names an existing file: distdbctl stores that text, not
+/// the file's contents. Only text files in the current directory count, so `/etc/app.json` gets no
+/// warning.
 fn file_as_value_warning(source: &ValueSourceArgs) -> Option<UsageWarning> {
     let word = source.value.as_deref().filter(|_| !source.is_literal)?;
-    let text = word.to_str()?;
-    let file = text.strip_prefix('@').or(is_text_file_name(text).then_some(text));
-    let file = file.filter(|file| Path::new(file).is_file())?;
-    let message = format!("the value is the text {}, not the contents of that file", quoted(word));
+    let file = word.to_str().filter(|text| is_text_file_name(text) && Path::new(text).is_file())?;
+    let message = "the value is the name of a file, not its contents".to_owned();
+    if hides_values() {
+        let message = format!("{message}; to store those, replace VALUE with <FILE");
+        return Some(UsageWarning::new(UsageWarningTiming::End, message));
+    }
     let file = OsString::from(file);
     let from_file =
         move |line: RewritableCommandLine| line.without_last_operand().with_redirection('<', &file);

@@ -5,10 +5,11 @@ mod locked_out;
 use clap::Subcommand;
 use common::access::Right;
 use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
+use common::ops::failure::Failure;
 use common::ops::request::Request;
 
 use crate::support::changed_field::IfExistsFlag;
-use crate::support::prefix_warnings;
+use crate::support::prefix_checks::NeighbourSearch;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::CliNodeClient;
@@ -88,8 +89,8 @@ pub(crate) fn run(
     access(command)?.run(client, output)
 }
 
-/// Before `access allow` adds a rule, warns about connected users who would lose access. Also warns
-/// if the rule's prefix, such as `app`, matches keys both inside and outside `app/`.
+/// Before `access allow` adds a rule, warns about connected users who would lose access. If
+/// `--yes` has confirmed a prefix that covers a neighbour, it also names that neighbour.
 pub(crate) fn warn_of_effects(
     client: &mut CliNodeClient,
     command: &AccessCommand,
@@ -99,10 +100,21 @@ pub(crate) fn warn_of_effects(
     let rights = rights.iter().copied().map(Right::from).collect();
     let prefix = prefix.clone().unwrap_or_default();
     let rule = Allow { who: who.clone(), rights, prefix, yes: *yes };
-    prefix_warnings::if_ambiguous_at_node(client, &rule.prefix, output);
+    if *yes && let Err(covered) = refuse_neighbour(client, &rule.prefix) {
+        output.note(&covered.message);
+    }
     for warning in locked_out::warnings(client, &rule) {
         output.note(&warning);
     }
+}
+
+/// Fails if a rule for a prefix such as `app` would cover keys both inside and outside `app/`.
+fn refuse_neighbour(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
+    let search = NeighbourSearch::at_node(client, prefix.as_bytes(), None)?;
+    let Some(key) = search.neighbour().filter(|_| search.has_own_folder()) else { return Ok(()) };
+    let message = format!("the prefix {prefix:?} also covers {key}, outside its folder");
+    let hint = format!("write {prefix}/ for the folder alone, or add --yes for all these keys");
+    Err(Failure::bad_request(message).with_hint(hint).into())
 }
 
 pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {
@@ -113,6 +125,11 @@ pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError>
         AccessCommand::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
             return Err(CliError::usage("the prefix is empty")
                 .with_hint("omit the prefix to cover all keys"));
+        }
+        AccessCommand::Allow { who, rights, prefix: Some(prefix), yes: false } => {
+            let rule = Allow { who, rights: all(rights), prefix: prefix.clone(), yes: false };
+            let prepared = printing_rules(Request::AccessAllow(rule));
+            return Ok(prepared.checking(move |client| refuse_neighbour(client, &prefix)));
         }
         AccessCommand::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
             who,

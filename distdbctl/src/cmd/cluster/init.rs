@@ -3,6 +3,7 @@
 use clap::Args as ClapArgs;
 use common::ops::admin;
 use common::ops::cluster::Explain;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::forming::{self, Initialized};
 use common::ops::request::Request;
 
@@ -10,24 +11,17 @@ use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct InitArgs {
-    /// Create it even if seeds are unreachable; if one of them has a cluster, you get a second one
+    /// Create it despite unreachable seeds or old data on this machine; you may get a second cluster
     #[arg(long)]
     force: bool,
 }
 
-/// Runs `init`, which creates a cluster. It passes on a warning if the node has found another
-/// node's data next to its own empty data directory. That warning is fetched first, because the
-/// node stops reporting it once it is in a cluster.
-pub(crate) fn run(
-    client: &mut CliNodeClient,
-    args: &InitArgs,
-    output: &mut CliOutputStreams,
-) -> Result<CliExitCode, CliError> {
+/// Fails if the node has found another node's data next to its own empty data directory, as after a
+/// change of the host name. A new cluster would then give clients empty keys in place of that data.
+fn refuse_other_data(client: &mut CliNodeClient) -> Result<(), CliError> {
     let request = Request::Explain(admin::Explain::new());
     let deadline = client.timeout() / 4;
     let explained = client.call_until::<Explain>(&request, Deadline::after(deadline));
@@ -36,18 +30,21 @@ pub(crate) fn run(
         .and_then(|reply| reply.result)
         .into_iter()
         .flat_map(|explanation| explanation.facts);
-    init(args, facts.find(|fact| fact.what == "other data").map(|fact| fact.is)).run(client, output)
+    let Some(fact) = facts.find(|fact| fact.what == "other data") else { return Ok(()) };
+    let failure = Failure::new(ErrorCode::ConditionFailed, fact.is);
+    Err(failure.with_hint("to create an empty cluster all the same, add --force").into())
 }
 
-pub(crate) fn init(init: &InitArgs, warning: Option<String>) -> PreparedRequest {
+pub(crate) fn init(init: &InitArgs) -> PreparedRequest {
     let mut request = forming::Init::new();
     request.force = init.force;
-    PreparedRequest::new(Request::Init(request), move |reply: Initialized| {
+    let prepared = PreparedRequest::new(Request::Init(request), move |reply: Initialized| {
         let text = if reply.changed {
             format!("created the cluster {}", reply.cluster)
         } else {
             format!("the cluster {} already exists", reply.cluster)
         };
-        CommandOutput::new(TextOutput::plain(text), reply).with_warning(warning.clone())
-    })
+        CommandOutput::new(TextOutput::plain(text), reply)
+    });
+    if init.force { prepared } else { prepared.checking(refuse_other_data) }
 }

@@ -11,8 +11,8 @@ use common::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
 use crate::support::operands::RequiredPrefix;
+use crate::support::prefix_checks;
 use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
-use crate::support::prefix_warnings;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -63,6 +63,9 @@ pub(crate) fn apply(
     if args.prune && prefix.is_empty() {
         return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
     }
+    if args.prune {
+        prefix_checks::refuse_slash(prefix.as_bytes())?;
+    }
     let values = match (path.is_dir(), args.from) {
         (true, None) => directory::read(path, &prefix, args.trim, output)?,
         (true, Some(_)) => return Err(CliError::usage("--from needs a file, not a directory")),
@@ -71,17 +74,18 @@ pub(crate) fn apply(
         }
         (false, format) => file::read(path, format, &prefix)?,
     };
-    if values.is_empty() {
+    if values.is_empty() && args.prune {
         let message = format!("{} is empty: it has no keys", path.display());
-        if args.prune {
-            let hint = "nothing was pruned; to delete all keys, use distdbctl delete --prefix";
-            return Err(Failure::bad_request(message).with_hint(hint).into());
-        }
-        output.note(&format!("warning: {message}"));
+        let hint = "nothing was pruned; to delete all keys, use distdbctl delete --prefix";
+        return Err(Failure::bad_request(message).with_hint(hint).into());
     }
     let client = &mut CliNodeClient::new(globals)?;
     let now = PrefixSnapshot::read(client, &prefix, None)?;
-    prefix_warnings::if_partly_hidden(client, &prefix, output);
+    if args.prune {
+        prefix_checks::require_readable(client, &prefix)?;
+    } else {
+        prefix_checks::note_if_partly_hidden(client, &prefix, output);
+    }
     if args.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }

@@ -16,10 +16,11 @@ use common::ops::request::Request;
 
 use crate::cmd::config::history::log;
 use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
+use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::support::printing::{differences, items};
+use crate::support::ranges;
 use crate::support::rollout::halts;
-use crate::support::{prefix_warnings, ranges};
 use crate::term::arguments;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -122,8 +123,9 @@ fn revert_prefix(
         now.add_binary(client)?;
         output.escape_controls();
     }
-    prefix_warnings::if_ambiguous(prefix, then.settings.keys().chain(now.settings.keys()), output);
-    prefix_warnings::if_partly_hidden(client, prefix, output);
+    prefix_checks::require_readable(client, prefix)?;
+    let keys = then.settings.keys().chain(now.settings.keys());
+    NeighbourSearch::among(prefix.as_bytes(), keys).refuse_neighbour()?;
     if then.settings.is_empty() && now.settings.is_empty() {
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
         return Err(Failure::new(ErrorCode::NotFound, message).into());
@@ -174,6 +176,12 @@ fn revert_key(
         .map(|then| restored(client, then, now.as_ref(), &mut BTreeMap::new()))
         .transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
+        (Some((then, wanted)), None) if then.lease.is_some() && wanted.lease.is_none() => {
+            let message =
+                format!("{key} would never expire: its lease has ended, or is another user's");
+            let hint = "read the value with get --rev or --at, and put it with or without --ttl";
+            return Err(Failure::bad_request(message).with_hint(hint).into());
+        }
         (Some((then, wanted)), _) => lost_ttl_warning(key, then, now.as_ref(), wanted),
         (None, Some(_)) => Some(format!("{key} did not exist then, so reverting deletes it")),
         (None, None) => {
@@ -188,7 +196,8 @@ fn revert_key(
         halts::warn_of_change(client, &[key.as_str()], output);
     }
     if args.dry_run {
-        return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
+        let changes = differences::changed(Vec::from_iter(change), output)?;
+        return output.answer(&changes.with_warning(warning));
     }
     let once = args.once.once.as_ref();
     // Make the write conditional on the revision just read, so that it overwrites no concurrent

@@ -12,7 +12,7 @@ use common::ops::{keys, reply};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;
-use crate::support::prefix_warnings;
+use crate::support::prefix_checks;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::{items, siblings};
 use crate::term::answer::{self, CommandOutput, TextOutput};
@@ -92,7 +92,7 @@ pub(crate) fn run(
     match command {
         ConflictsCommand::List { prefix } => {
             let exit = list(prefix.as_deref())?.run(client, output)?;
-            prefix_warnings::if_partly_hidden(
+            prefix_checks::note_if_partly_hidden(
                 client,
                 &operands::prefix(prefix.as_deref())?,
                 output,

@@ -14,7 +14,7 @@ use common::ops::span::Span;
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
-use crate::support::prefix_warnings;
+use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
 use crate::support::undo_warning::{self, BulkDeletion};
@@ -48,14 +48,24 @@ pub(crate) struct DeleteArgs {
     pub(crate) binary: BinaryKeysFlag,
 }
 
-impl DeleteArgs {
-    /// Returns `--prefix`, unless `--start` or `--end` selects only some of its keys.
-    pub(crate) fn whole_prefix(&self) -> Option<&str> {
-        self.prefix.as_deref().filter(|_| !self.bounds.are_given())?.to_str()
+pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
+    let prefix = delete.binary.prefix(delete.prefix.as_deref().unwrap_or_default())?;
+    prefix_checks::refuse_slash(&prefix)?;
+    let may_have_neighbours = prefix_checks::lacks_separator(&prefix) && !delete.bounds.are_given();
+    let prepared = unchecked(delete)?;
+    let range = prepared.request.span().cloned();
+    if !may_have_neighbours && range.is_none() {
+        return Ok(prepared);
     }
+    Ok(prepared.checking(move |client| {
+        if may_have_neighbours {
+            NeighbourSearch::at_node(client, &prefix, None)?.refuse_neighbour()?;
+        }
+        range.as_ref().map_or(Ok(()), |span| prefix_checks::refuse_other_modes(client, span))
+    }))
 }
 
-pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
+fn unchecked(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     let binary = delete.binary;
     let named = delete.prefix.as_deref();
     if named.is_some_and(OsStr::is_empty) {
@@ -114,11 +124,8 @@ pub(crate) fn delete_any(
     delete: DeleteArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let whole = delete.whole_prefix().map(str::to_owned);
     let prepared = self::delete(delete)?;
-    if let Some(prefix) = &whole {
-        prefix_warnings::if_ambiguous_at_node(client, prefix, output);
-    }
+    prepared.check(client)?;
     if let Some(span) = prepared.request.span() {
         return ranges::delete_and_list(client, &prepared, span, output);
     }
@@ -127,7 +134,7 @@ pub(crate) fn delete_any(
             if error.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
                 && prepared.once.is_none() =>
         {
-            let reply = delete_across_modes(client, &prepared.request, error, output)?;
+            let reply = delete_across_modes(client, &prepared.request, error)?;
             output.answer(&to_output(reply, false)?)
         }
         line => {
@@ -147,7 +154,6 @@ fn delete_across_modes(
     client: &mut CliNodeClient,
     request: &Request,
     refusal: CliError,
-    output: &CliOutputStreams,
 ) -> Result<reply::Delete, CliError> {
     let Request::Delete(delete) = request else { return Err(refusal) };
     let Selection::Prefix(prefix) = &delete.selection else { return Err(refusal) };
@@ -156,6 +162,7 @@ fn delete_across_modes(
     if delete.takes_consensus() || !modes.modes.iter().any(|row| is_within(&row.prefix)) {
         return Err(refusal);
     }
+    prefix_checks::require_readable(client, prefix)?;
     let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
     let mut all = reply::Delete::default();
     let mut other = client.another();
@@ -168,7 +175,6 @@ fn delete_across_modes(
         }
         Ok(())
     })?;
-    prefix_warnings::if_partly_hidden(client, prefix, output);
     if binary_keys::has_any(client, prefix, None)? {
         let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
         let RangeDeleted { deleted, revision, .. } = client.call(&rest)?;

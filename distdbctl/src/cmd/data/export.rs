@@ -1,24 +1,25 @@
 //! `export`: prints keys and values as JSON, one object per line. A last line marks the export as
 //! complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use clap::{Args as ClapArgs, ValueEnum};
 use common::identity::LeaseId;
+use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::conflict::Conflicts;
-use common::ops::failure::ErrorCode;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment, Range, Read};
 use common::ops::locks::LeaseList;
 use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
-use common::ops::span::Span;
 
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
+use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prefix_update::modes;
-use crate::support::{binary_keys, operands, prefix_warnings};
+use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
@@ -56,51 +57,49 @@ pub(crate) fn export(
 ) -> Result<CliExitCode, CliError> {
     let prefix = operands::prefix(export.prefix.as_deref())?;
     let read = export.freshness.read();
-    let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     if export.format == ExportFormat::Env {
+        let range = Range { prefix: prefix_checks::folder_of(&prefix), read, ..Range::new() };
         return export_variables(client, range, &export.naming, output);
     }
     if export.naming != EnvNamingFlags::default() {
         return Err(CliError::usage("--upper and --allow need --format env"));
     }
-    let mut lookup =
-        KeyMetadataLookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
+    prefix_checks::require_readable(client, &prefix)?;
+    NeighbourSearch::at_node(client, prefix.as_bytes(), read)?.refuse_neighbour()?;
+    let mut lookup = KeyMetadataLookup::new(client, &prefix, read)?;
     let mut lines = 0;
-    let mut without_ttl = 0_u64;
-    let mut is_causal = false;
+    let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     let why_inconsistent = read_all(client, range, |items| {
         lookup.find_ttls(&items)?;
         for item in items {
             for line in lookup.lines(item)? {
-                without_ttl += u64::from(line.lease.is_some() && line.ttl_ms.is_none());
-                is_causal |= line.mode == Mode::Causal;
                 output.json(&line)?;
                 lines += 1;
             }
         }
         Ok(())
     })?;
+    // Check again, because the access rules may have changed during the export.
+    prefix_checks::require_readable(client, &prefix)?;
+    refuse_nothing(&prefix, lines)?;
     output.json(&ExportTrailer { end: true, lines })?;
-    prefix_warnings::if_ambiguous_at_node(client, &prefix, output);
-    prefix_warnings::if_partly_hidden(client, &prefix, output);
     if let Some(why) = why_inconsistent {
         output.note(&format!("the export is not a point-in-time snapshot: {why}"));
     }
-    if without_ttl > 0 {
-        output.note(&format!(
-            "{without_ttl} keys are attached to other users' leases, and are exported without \
-             their TTLs"
-        ));
-    }
-    if is_causal && let Some(warning) = lost_siblings(client, prefix) {
-        output.note(&warning);
-    }
     if output.is_verbose() || output.has_spectator() {
-        output.note(
-            "not exported: modes, rules, locks, siblings, history; distdbctl backup includes them",
-        );
+        output.note("not exported: modes, rules, locks, history; distdbctl backup includes them");
     }
     Ok(CliExitCode::DONE)
+}
+
+/// Fails if an export of `prefix` has no `lines`, so that a mistyped prefix leaves no file that is
+/// marked as complete. An empty cluster may be exported as a whole.
+pub(crate) fn refuse_nothing(prefix: &str, lines: u64) -> Result<(), CliError> {
+    if lines > 0 || prefix.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::new(ErrorCode::NotFound, format!("no key has the prefix {prefix:?}"));
+    Err(failure.with_hint("export takes a prefix without wildcards, and writes to stdout").into())
 }
 
 /// Reads the keys to export, and passes them to `take`: first the UTF-8 keys, then the binary ones.
@@ -145,6 +144,7 @@ fn export_variables(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let prefix = range.prefix.clone();
+    prefix_checks::require_readable(client, &prefix)?;
     let mut values = BTreeMap::new();
     client.pages(Request::List(range), |_, page: List| {
         for item in page.items {
@@ -152,43 +152,36 @@ fn export_variables(
         }
         Ok(())
     })?;
-    binary_keys::note_omitted(client, &Span::prefix(&prefix), &[None], output);
-    prefix_warnings::if_ambiguous(&prefix, values.keys(), output);
-    prefix_warnings::if_partly_hidden(client, &prefix, output);
+    binary_keys::refuse_as_variables(client, &prefix)?;
     let text = naming.to_file(naming.variables(&prefix, &values, output)?, output)?;
     output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
-/// Returns a warning if some keys have siblings, because only one value of each was exported.
-fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
-    let mut count = 0;
-    let mut first = None;
-    let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
-    let listed = client.pages(request, |_, page: Conflicts| {
-        count += page.items.len();
-        first = first.take().or(page.items.into_iter().next());
-        Ok(())
-    });
-    if let Err(error) = listed {
-        return Some(format!("siblings are not exported, and can't be counted: {error}"));
-    }
-    Some(format!(
-        "keys with siblings, of which only the latest value is exported: {count} (first: {}); see \
-         distdbctl conflicts list, or keep all with distdbctl backup",
-        first?.key
-    ))
-}
-
 /// Fetches the data that `export` needs but a `list` reply lacks: each key's replication mode, the
-/// elements of sets, and the TTLs of leases.
+/// elements of sets, siblings, and the TTLs of leases.
 struct KeyMetadataLookup {
     client: CliNodeClient,
     read: Option<Read>,
-    modes: Option<ModeTable>,
+    modes: ModeTable,
+    /// The keys that had siblings when the export began.
+    conflicting: BTreeSet<Key>,
     ttls: BTreeMap<LeaseId, u64>,
 }
 
 impl KeyMetadataLookup {
+    fn new(client: &mut CliNodeClient, prefix: &str, read: Option<Read>) -> Result<Self, CliError> {
+        let modes = modes(client)?;
+        let mut conflicting = BTreeSet::new();
+        if modes.may_have(prefix, Mode::Causal) {
+            let query = keys::Conflicts { prefix: prefix.to_owned(), ..keys::Conflicts::new() };
+            client.pages(Request::Conflicts(query), |_, page: Conflicts| {
+                conflicting.extend(page.items.into_iter().map(|item| item.key));
+                Ok(())
+            })?;
+        }
+        Ok(Self { client: client.another(), read, modes, conflicting, ttls: BTreeMap::new() })
+    }
+
     /// Fetches the remaining TTLs of the leases that `items` are attached to, unless all are
     /// cached. A lease that the node doesn't list has just ended, or is hidden from this user.
     fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
@@ -220,26 +213,30 @@ impl KeyMetadataLookup {
     }
 
     fn lines(&mut self, item: Item) -> Result<Vec<ExportLine>, CliError> {
-        let table = match self.modes.take() {
-            Some(table) => table,
-            None => modes(&mut self.client)?,
-        };
-        let rule = self.modes.insert(table).rule_of(item.key.as_str());
+        let rule = self.modes.rule_of(item.key.as_str());
         let mode = rule.mode();
         let element = rule.resolver() == Some(Resolver::Set);
-        let values = if element {
-            let set: Get = self.client.call(&Request::get(item.key.clone(), self.read))?;
-            set.siblings.into_iter().map(|sibling| (sibling.value, sibling.value_b64)).collect()
-        } else {
-            vec![(item.value, item.value_b64)]
-        };
+        let mut values = vec![(item.value, item.value_b64)];
+        if element || self.conflicting.contains(&item.key) {
+            let now: Get = self.client.call(&Request::get(item.key.clone(), self.read))?;
+            if element || now.conflict {
+                let parts = now.siblings.into_iter();
+                values = parts.map(|sibling| (sibling.value, sibling.value_b64)).collect();
+            }
+        }
+        let sibling = !element && values.len() > 1;
+        if sibling {
+            // `get` lists the latest value first, and `import` must write it last.
+            values.reverse();
+        }
         let key = item.key;
-        let lease = item.lease;
-        let ttl_ms = lease.and_then(|lease| self.ttls.get(&lease).copied());
+        let ttl_ms = item.lease.and_then(|lease| self.ttls.get(&lease).copied());
+        let lease = item.lease.filter(|_| ttl_ms.is_none());
         let line = |(value, value_b64)| ExportLine {
             key: key.clone(),
             mode,
             element,
+            sibling,
             ttl_ms,
             lease,
             value,

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::AsOfFlags;
 use crate::support::operands::prefix;
+use crate::support::prefix_checks;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::listed;
 use crate::support::ranges::SortBy;
@@ -78,20 +79,28 @@ pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
     let sort = list.sort_by.map_or(Sort::Key, Sort::from);
     let values = list.values;
     if sort != Sort::Key || list.reverse || list.binary.is_on {
-        let mut scan = binary_keys::scan(list.span()?, list.when.moment());
+        let span = list.span()?;
+        let mut scan = binary_keys::scan(span.clone(), list.when.moment());
         scan.sort = sort;
         scan.descending = list.reverse;
         scan.limit = list.limit.unwrap_or(0);
         scan.keys_only = list.keys;
         scan.count_only = list.count;
         scan.read = list.freshness.read();
-        return Ok(if list.count {
+        let prepared = if list.count {
             PreparedRequest::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
         } else {
             PreparedRequest::trying(Request::Scan(scan), move |page: Page| {
                 listed(page.items, values)
             })
-        });
+        };
+        // Only keys in raft mode have a past, so a list of the past skips nothing.
+        if list.when.moment().is_some() {
+            return Ok(prepared);
+        }
+        return Ok(
+            prepared.checking(move |client| prefix_checks::refuse_other_modes(client, &span))
+        );
     }
     let range = Range {
         prefix: prefix(list.prefix.as_deref())?,

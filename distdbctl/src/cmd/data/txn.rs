@@ -14,13 +14,15 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
-use common::ops::compare::{Compare, Target};
+use common::ops::compare::Target;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::{Call, Request};
+use common::ops::transaction::{Step, Transaction};
 use common::{client, text};
 
 use crate::formats::{dollar_quote, excerpt};
 use crate::support::flags::IdempotencyFlag;
+use crate::support::prefix_checks::{NeighbourSearch, lacks_separator};
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
@@ -53,7 +55,7 @@ const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let text = read(&txn)?;
-    let (Call { request, once, .. }, warnings) = parse(&text)?;
+    let (Call { request, once, .. }, mut prefixes) = parse(&text)?;
     let is_etcdctl_syntax = !is_json(&text) && dialect::is_etcdctl_syntax(&text);
     let once = match (txn.once.once, once) {
         (Some(flag), Some(field)) if flag != field => {
@@ -70,7 +72,16 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let view = move |line: &[u8]| results::answer(&sent, line, is_etcdctl_syntax);
     let prepared = PreparedRequest::viewing(request, Box::new(view));
     let prepared = prepared.explaining(move |error| explain_old_version(&blamed, error));
-    Ok(PreparedRequest { once, warnings, ..prepared })
+    let prepared = PreparedRequest { once, ..prepared };
+    prefixes.retain(|prefix| lacks_separator(prefix));
+    if prefixes.is_empty() {
+        return Ok(prepared);
+    }
+    Ok(prepared.checking(move |client| {
+        prefixes.iter().try_for_each(|prefix| {
+            NeighbourSearch::at_node(client, prefix.as_bytes(), None)?.refuse_neighbour()
+        })
+    }))
 }
 
 fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
@@ -100,14 +111,17 @@ fn explain_old_version(request: &Request, error: CliError) -> CliError {
     }
 }
 
-/// Parses a transaction, given as text or as the protocol's JSON object. Also returns warnings.
+/// Parses a transaction, given as text or as the protocol's JSON object. Also returns the
+/// operand of each `delete --prefix` in a text.
 fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
+    if text.trim().is_empty() {
+        let failure = Failure::bad_request("the transaction is empty");
+        return Err(failure.with_hint("check the command that should give its text").into());
+    }
     if !is_json(text) {
         let parsed = dialect::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
-        let (request, warnings) = parsed?;
-        let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
-        warnings.extend(text.trim().is_empty().then(|| "the transaction is empty".to_owned()));
-        return Ok((Call::new(request), warnings));
+        let (request, deleted_prefixes) = parsed?;
+        return Ok((Call::new(request), deleted_prefixes));
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
         .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
@@ -116,23 +130,28 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     }
     let line = serde_json::to_vec(&members).expect("it was just parsed");
     let call = Call::parse(&line).map_err(|error| error.failure)?;
-    let warning = warning_of_json(&call.request);
-    Ok((call, warning.into_iter().collect()))
+    if client::txn::general(&call.request).as_ref().is_some_and(orders_number_as_bytes) {
+        let failure = Failure::bad_request("a condition compares bytes, so 10 is less than 9");
+        let hint = r#"for numbers, write "target":"number"; for bytes, use bytes(KEY) in a text"#;
+        return Err(failure.with_hint(hint).into());
+    }
+    Ok((call, Vec::new()))
 }
 
 fn is_json(text: &str) -> bool {
     text.trim_start().starts_with('{')
 }
 
-fn warning_of_json(request: &Request) -> Option<String> {
-    let Request::Txn(txn) = request else { return None };
-    let at = txn.compares.iter().position(|Compare { relation, target, .. }| {
-        matches!(target, Target::Value(value) if grammar::orders_number_as_bytes(*relation, value))
-    })?;
-    Some(format!(
-        "if[{at}] compares bytes, so 10 is less than 9; to compare numbers, write \
-         \"target\":\"number\""
-    ))
+/// Whether a condition at any level of `transaction` orders a value and a number by their bytes.
+fn orders_number_as_bytes(transaction: &Transaction) -> bool {
+    let Transaction { compares, then, otherwise, .. } = transaction;
+    let is_nested =
+        |step: &Step| matches!(step, Step::Transact(inner) if orders_number_as_bytes(inner));
+    then.iter().chain(otherwise).any(is_nested)
+        || compares.iter().any(|compare| {
+            matches!(&compare.target, Target::Value(value)
+                if grammar::orders_number_as_bytes(compare.relation, value))
+        })
 }
 
 fn read(txn: &TxnArgs) -> Result<String, CliError> {

@@ -139,7 +139,7 @@ fn check_reached(
 fn watched_keys(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
     let WatchArgs { key, bounds, binary, .. } = watch;
     let span = match key.as_deref() {
-        Some(key) if !watch.prefix => Span::Key(binary.key(key)?),
+        Some(key) if !watch.is_of_prefix() => Span::Key(binary.key(key)?),
         prefix if binary.is_on || bounds.are_given() => bounds.span(prefix, *binary)?,
         prefix => {
             return Ok((Selection::Prefix(arguments::prefix(prefix.unwrap_or_default())?), None));

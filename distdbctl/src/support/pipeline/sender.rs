@@ -103,6 +103,7 @@ impl<T> PipelineRequestSender<T> {
             match source.next(self.id) {
                 PipelineReadOutcome::Request(outgoing, known) => self.send(outgoing, known)?,
                 PipelineReadOutcome::Nothing => {}
+                PipelineReadOutcome::Barrier => self.await_answers()?,
                 PipelineReadOutcome::Refused(last) if last.is_last => {
                     return self.queue(InFlightPipelineLine::Refused(last));
                 }
@@ -140,13 +141,18 @@ impl<T> PipelineRequestSender<T> {
     fn keep_order(&mut self, outgoing: &Asked) -> Result<(), PipelineReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
         if self.order.add(outgoing) {
-            self.flush()?;
-            while self.unanswered > 0 {
-                self.answered.recv().map_err(|_| PipelineReceiverGone)?;
-                self.unanswered -= 1;
-            }
+            self.await_answers()?;
         }
         self.unanswered += 1;
+        Ok(())
+    }
+
+    fn await_answers(&mut self) -> Result<(), PipelineReceiverGone> {
+        self.flush()?;
+        while self.unanswered > 0 {
+            self.answered.recv().map_err(|_| PipelineReceiverGone)?;
+            self.unanswered -= 1;
+        }
         Ok(())
     }
 

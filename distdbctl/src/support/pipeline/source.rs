@@ -23,6 +23,8 @@ pub(crate) enum PipelineReadOutcome<T> {
     Request(Asked, T),
     /// The input gave no request yet: it was a comment, or only part of a command.
     Nothing,
+    /// Read on only when all earlier requests have been answered.
+    Barrier,
     Refused(InvalidInputLine),
     /// The rest of the pipeline's input can't be read, because of an I/O error or an overlong
     /// command. This ends the pipeline.

@@ -4,10 +4,24 @@ use common::ops::reply::Difference;
 
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
+use crate::term::output::CliOutputStreams;
 
 pub(crate) fn listed(items: Vec<Difference>) -> Result<CommandOutput<Difference>, CliError> {
     let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
     Ok(CommandOutput::each(TextOutput::Cells(lines), items))
+}
+
+/// Lists the changes of a command that writes. Its output often goes to a log, so the text has the
+/// values only with `--verbose`.
+pub(crate) fn changed(
+    items: Vec<Difference>,
+    output: &CliOutputStreams,
+) -> Result<CommandOutput<Difference>, CliError> {
+    if output.is_verbose() {
+        return listed(items);
+    }
+    let lines = items.iter().map(|item| Ok(difference(item)?.into_iter().take(2).collect()));
+    Ok(CommandOutput::each(TextOutput::Cells(lines.collect::<Result<_, CliError>>()?), items))
 }
 
 fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, CliError> {

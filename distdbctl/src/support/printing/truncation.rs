@@ -21,14 +21,8 @@ pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
         .then(|| format!("the answer to {name} is cut; ask for its next page to get the rest"))
 }
 
-/// Returns a warning if the reply `line` is only the first page of a list. The command `batch` does
-/// not fetch further pages.
-pub(crate) fn in_batch(request: Request, line: &[u8]) -> Option<String> {
-    let warning = "the list is cut: a batch prints only the first page; run the command alone";
-    has_next_page(request, line).then(|| warning.to_owned())
-}
-
-fn has_next_page(mut request: Request, line: &[u8]) -> bool {
+/// Whether `line`, the reply to `request`, is only the first page of a list.
+pub(crate) fn has_next_page(mut request: Request, line: &[u8]) -> bool {
     decode::next_page(&mut request, line).unwrap_or(false)
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 
 use crate::cli::args::redaction::looks_secret;
+use crate::formats::excerpt::hides_values;
 use crate::term::quoting::quoted;
 
 /// Describes one command of another tool, such as etcdctl, so that its command line can be split
@@ -253,15 +254,30 @@ impl RewritableCommandLine {
         words
     }
 
-    /// Returns the operands and flag values that look like secrets. They are hidden when this
-    /// command line is printed in a message.
-    fn secrets(&self) -> impl Iterator<Item = &OsString> {
-        let keys = if VALUE_COMMANDS.contains(&&*self.command) { 1 } else { self.operands.len() };
-        let flags = self.flags.iter().filter(|flag| VALUE_FLAGS.contains(&&*flag.name));
-        let of_flags = flags.filter_map(|flag| flag.value.as_ref());
-        self.operands.iter().skip(keys).chain(of_flags).filter(|value| looks_secret(value))
+    /// Returns a copy for a message, in which each secret is replaced by one of [`SECRET_MARKS`].
+    fn with_secrets_marked(&self) -> Self {
+        let mut line = self.clone();
+        let has_values = VALUE_COMMANDS.contains(&&*self.command);
+        let key_count = if has_values { self.operands.len().min(1) } else { self.operands.len() };
+        let (keys, values) = line.operands.split_at_mut(key_count);
+        let flags = line.flags.iter_mut().filter(|flag| VALUE_FLAGS.contains(&&*flag.name));
+        let values = values.iter_mut().chain(flags.filter_map(|flag| flag.value.as_mut()));
+        let [dashed_mark, mark] = SECRET_MARKS;
+        for value in values.filter(|value| looks_secret(value)) {
+            *value = if is_dashed(value) { dashed_mark } else { mark }.into();
+        }
+        for key in keys.iter_mut().filter(|_| hides_values() && self.command != "txn") {
+            if let Some((name, _)) = key.to_str().and_then(|key| key.split_once('=')) {
+                *key = format!("{name}={mark}").into();
+            }
+        }
+        line
     }
 }
+
+/// What stands for a secret while a command line is formatted; no real argument has a NUL byte. The
+/// first mark is for a secret that begins with a dash, so that it still gets its `--`.
+const SECRET_MARKS: [&str; 2] = ["-x\0", "\0"];
 
 /// The text that is printed in place of a secret when a message suggests a command. `${VALUE:?}`
 /// fails if `VALUE` is unset, so a shell refuses to run the command if it is pasted unchanged.
@@ -278,11 +294,10 @@ const VALUE_FLAGS: [&str; 2] = ["--if-value", "--value"];
 impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
-        for word in &self.words() {
-            // Print a placeholder instead of a secret value. Match the secret as a suffix of the
-            // word, to also catch `--flag=SECRET`.
-            let mut secrets = self.secrets();
-            match secrets.find_map(|secret| word.as_bytes().strip_suffix(secret.as_bytes())) {
+        for word in &self.with_secrets_marked().words() {
+            // A secret may be only the end of a word, as in `--flag=SECRET`.
+            let before = |mark: &&str| word.as_bytes().strip_suffix(mark.as_bytes());
+            match SECRET_MARKS.iter().find_map(before) {
                 Some([]) => write!(f, " {PLACEHOLDER}")?,
                 Some(flag) => write!(f, " {}{PLACEHOLDER}", quoted(OsStr::from_bytes(flag)))?,
                 None => write!(f, " {}", quoted(word))?,

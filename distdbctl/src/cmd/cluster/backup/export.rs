@@ -1,5 +1,6 @@
 //! `backup export`: restores a backup in memory, and prints its keys.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -10,8 +11,10 @@ use common::ops::keys::Moment;
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
+use crate::cmd::data::export::refuse_nothing;
 use crate::formats::export_lines::{ExportLine, ExportTrailer};
 use crate::support::operands;
+use crate::support::prefix_checks::NeighbourSearch;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
@@ -24,7 +27,7 @@ pub(super) fn export(
 ) -> Result<CliExitCode, CliError> {
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
     let mut rows = Vec::new();
-    let mut conflicts = 0_u64;
+    let mut conflicting = BTreeSet::new();
     for (key, item) in state.store.range(prefix, None) {
         let remaining_ms =
             |id| state.leases.get(id).map_or(0, |lease| lease.remaining_ms(state.log_ms));
@@ -33,8 +36,14 @@ pub(super) fn export(
     for (key, versions) in causal.store.from(prefix, None) {
         let resolver = state.modes.resolver_of(key.as_str()).unwrap_or_default();
         let view = resolver.view(versions);
-        conflicts += u64::from(view.conflict);
-        for value in if resolver == Resolver::Set { view.elements } else { vec![&*view.value] } {
+        let mut values = if resolver == Resolver::Set { view.elements } else { vec![&*view.value] };
+        if view.conflict {
+            // The value that readers see comes last, so that `import` makes it the latest.
+            let others = BTreeSet::from_iter(versions.iter().map(|version| &*version.value));
+            values.splice(..0, others.into_iter().filter(|other| **other != *view.value));
+            conflicting.insert(key);
+        }
+        for value in values {
             rows.push((key, Mode::Causal, None, operands::checked_value(value.to_vec())?));
         }
     }
@@ -45,20 +54,16 @@ pub(super) fn export(
     );
     rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
     rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
+    NeighbourSearch::among(prefix.as_bytes(), rows.iter().map(|(key, ..)| *key))
+        .refuse_neighbour()?;
     let lines = rows.len() as u64;
+    refuse_nothing(prefix, lines)?;
     for (key, mode, ttl_ms, value) in rows {
         let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);
-        output.json(&ExportLine::new(key.clone(), mode, is_element, ttl_ms, value))?;
+        let line = ExportLine::new(key.clone(), mode, is_element, ttl_ms, value);
+        output.json(&ExportLine { sibling: conflicting.contains(key), ..line })?;
     }
     output.json(&ExportTrailer { end: true, lines })?;
-    if conflicts > 0 {
-        output.note(&format!(
-            "keys with siblings, of which only the latest value is exported: {conflicts}"
-        ));
-    }
-    if lines == 0 {
-        output.note(&format!("at revision {}, no key has the prefix {prefix:?}", state.revision));
-    }
     Ok(CliExitCode::DONE)
 }
 

@@ -12,8 +12,8 @@ use super::lexer::{LINE_ENDS, TxnDiagnostic, TxnDialect};
 /// input, so users paste them too.
 const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
 
-/// Parses a transaction in distdb's or etcdctl's text form. Also returns warnings.
-pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
+/// Parses a transaction in distdb's or etcdctl's text form. Also returns the deleted prefixes.
+pub(super) fn parse(text: &str) -> Result<(Request, Vec<String>), TxnDiagnostic> {
     let mut parser = TxnParser::new(text);
     if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
@@ -24,13 +24,14 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiag
     plain.words.resume(text, 0, TxnDialect::Uncommented);
     if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
         if let Some((start, _)) = lines(text).find(|(_, line)| line.trim_start().starts_with('#')) {
-            let what = "# is read as a part of a word here; for a comment, write a space after it";
-            plain.words.warn(start, what.to_owned());
+            let what =
+                "# is ambiguous here; for a comment, write a space after it, or else quote it";
+            return Err(plain.words.diagnostic_at(start, what));
         }
         return Ok(plain.finish());
     }
     parser.txn()?;
-    check_unambiguous(text, &mut parser)?;
+    check_unambiguous(text, &parser)?;
     Ok(parser.finish())
 }
 
@@ -43,7 +44,7 @@ pub(super) fn is_etcdctl_syntax(text: &str) -> bool {
 }
 
 /// Parses etcdctl's form, starting with the line that contains the byte offset `first`.
-fn etcd(text: &str, first: usize) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
+fn etcd(text: &str, first: usize) -> Result<(Request, Vec<String>), TxnDiagnostic> {
     let mut parser = TxnParser::new(text);
     let mut section = 0;
     for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
@@ -83,7 +84,7 @@ fn etcd_line(parser: &mut TxnParser<'_>, section: usize) -> Result<(), TxnDiagno
 /// In etcdctl's syntax, empty lines separate three sections: conditions, then branch, else branch.
 /// So for the text `"\nput a 1\n\nput b 2"`, etcdctl stores only `a`, whereas distdb would store
 /// both keys.
-fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDiagnostic> {
+fn check_unambiguous(text: &str, parser: &TxnParser<'_>) -> Result<(), TxnDiagnostic> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
         return Ok(());
@@ -91,15 +92,10 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
     let TxnOpSeparators { line_ends, has_semicolon } = parser.separators();
     let what = "in etcdctl's syntax, the else branch begins here; to run all operations, remove \
         the empty first line; to run only those above, write 'else' here";
+    // If the text begins with two empty lines, etcdctl would run none of its operations.
     let is_all_else = text[..between].trim().is_empty();
-    if line_ends > usize::from(!is_all_else) {
+    if line_ends > usize::from(!is_all_else) || (is_all_else && !has_semicolon) {
         return Err(parser.words.diagnostic_at(between, what));
-    }
-    // etcdctl starts the else branch after the second empty line. This text begins with two, so
-    // etcdctl would run none of its operations. Only warn, because scripts written for earlier
-    // distdb releases may begin like that.
-    if is_all_else && !has_semicolon {
-        parser.words.warn(between, what.to_owned());
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Interprets the backslashes in a transaction's double-quoted words.
 
 /// Unescapes the text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other
-/// backslash is kept, because regular expressions need it. Also returns a warning if the user
-/// probably expected more or fewer escapes to be replaced.
-pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
+/// backslash is kept, because regular expressions need it. Fails if the user probably
+/// expected more or fewer escapes to be replaced.
+pub(super) fn double_quoted(body: &str) -> Result<String, String> {
     let mut text = String::new();
     let mut rest = body;
     let mut replaced = None;
@@ -34,10 +34,10 @@ pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
         }
         (Some(one @ ('n' | 't')), None, _) if is_path => format!("\\{one} is {}", meaning(one)),
         (_, _, Some(other)) => format!("\\{other} stays as typed"),
-        (_, _, None) => return (text, None),
+        (_, _, None) => return Ok(text),
     };
     let advice = "use '...' to keep all backslashes, or $'...' for the escapes of C";
-    (text, Some(format!("in double quotes, {what}; {advice}")))
+    Err(format!("in double quotes, {what}; {advice}"))
 }
 
 fn meaning(escape: char) -> &'static str {

@@ -33,6 +33,7 @@ use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 use common::value::Value;
 
+use super::excerpt::hides_values;
 use super::lexer::{TxnDiagnostic, TxnDialect, TxnLexer, TxnWord};
 
 /// The keywords that begin a new part of a transaction if they start a line. There, they are never
@@ -62,6 +63,7 @@ pub(super) struct TxnParser<'a> {
     /// How many transactions enclose the one that is being parsed.
     depth: usize,
     separators: TxnOpSeparators,
+    deleted_prefixes: Vec<String>,
     /// Whether the name of the operation being parsed has upper-case letters. If so, upper-case
     /// keywords are recognized after it: `END` is a keyword in `LIST END`, but a prefix in
     /// `list END`.
@@ -93,13 +95,14 @@ impl<'a> TxnParser<'a> {
             has_bounds: false,
             depth: 0,
             separators: TxnOpSeparators::default(),
+            deleted_prefixes: Vec::new(),
             is_verb_uppercase: false,
         }
     }
 
-    /// Returns the request for the parsed transaction, and the warnings.
-    pub(super) fn finish(self) -> (Request, Vec<TxnDiagnostic>) {
-        (self.request().expect("it was checked after each part"), self.words.into_warnings())
+    /// Returns the request for the parsed transaction, and the operand of each `delete --prefix`.
+    pub(super) fn finish(self) -> (Request, Vec<String>) {
+        (self.request().expect("it was checked after each part"), self.deleted_prefixes)
     }
 
     /// Whether the transaction has neither conditions nor an else branch.
@@ -224,13 +227,10 @@ impl<'a> TxnParser<'a> {
         found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
     }
 
-    /// Catches a condition such as `count >= 10`, where the user probably expects a numeric
+    /// Refuses a condition such as `count >= 10`, where the user probably expects a numeric
     /// comparison. It really compares bytes, so "10" is less than "9".
-    ///
-    /// With `<=` or `>=`, this is an error. With `<` or `>`, it is only a warning, so that scripts
-    /// written for earlier releases keep working.
     fn check_order(
-        &mut self,
+        &self,
         start: usize,
         key: &str,
         (sign, relation): (&str, Relation),
@@ -239,16 +239,13 @@ impl<'a> TxnParser<'a> {
         if !orders_number_as_bytes(relation, value) {
             return Ok(());
         }
-        let number = String::from_utf8_lossy(value.as_bytes().trim_ascii());
+        let number = if hides_values() { b"N" } else { value.as_bytes().trim_ascii() };
+        let number = String::from_utf8_lossy(number);
         let what = format!(
             "'{sign}' compares bytes, so 10 is less than 9; to compare numbers, write \
              number({key}) {sign} {number}; if you mean bytes, bytes({key})"
         );
-        if matches!(relation, Relation::AtMost | Relation::AtLeast) {
-            return Err(self.words.diagnostic_at(start, what));
-        }
-        self.words.warn(start, what);
-        Ok(())
+        Err(self.words.diagnostic_at(start, what))
     }
 
     fn ops(&mut self, branch: TxnBranch) -> Result<(), TxnDiagnostic> {
@@ -271,20 +268,21 @@ impl<'a> TxnParser<'a> {
                 let line_ends = 1 + blank.saturating_sub(usize::from(is_indented));
                 self.separators.line_ends = self.separators.line_ends.max(line_ends);
             }
-            self.check_comment(gap);
+            self.check_comment(gap)?;
         }
     }
 
-    /// Warns if the comment after an operation seems to contain further operations.
-    fn check_comment(&mut self, gap: &str) {
+    /// Fails if the comment after an operation seems to contain further operations.
+    fn check_comment(&self, gap: &str) -> Result<(), TxnDiagnostic> {
         let comment = gap.lines().next().unwrap_or_default();
         let mut verbs =
             comment.split(';').skip(1).filter_map(|part| part.split_whitespace().next());
         if verbs.any(|verb| verb != "then" && KEYWORDS.contains(&verb)) {
-            let what = "# begins a comment, so the rest of the line is ignored; quote a word that \
-                contains #";
-            self.words.warn(self.words.next() - gap.trim_start().len(), what.to_owned());
+            let what = "# begins a comment that hides an operation; quote a word that contains #, or \
+                give the comment a line of its own";
+            return Err(self.words.diagnostic_at(self.words.next() - gap.trim_start().len(), what));
         }
+        Ok(())
     }
 
     fn op(&mut self) -> Result<Step, TxnDiagnostic> {
@@ -361,11 +359,19 @@ impl<'a> TxnParser<'a> {
             return Ok(self.delete_range(key.into()));
         }
         // As in the `delete` command, an empty shell variable must not select all keys.
-        if word.bytes.is_empty() {
-            let what = "the prefix is empty; to delete all keys, write delete --all";
-            return Err(self.words.diagnostic_at(word.start, what));
-        }
-        self.prefix_of(&word).map(|prefix| self.delete_range(Span::prefix(&prefix)))
+        let prefix = self.prefix_of(&word)?;
+        let what = match &*prefix {
+            "" => "the prefix is empty; to delete all keys, write delete --all",
+            "/" => {
+                "the prefix is only a slash; to delete those keys, write delete --start / --end 0"
+            }
+            _ => {
+                let span = Span::prefix(&prefix);
+                self.deleted_prefixes.push(prefix);
+                return Ok(self.delete_range(span));
+            }
+        };
+        Err(self.words.diagnostic_at(word.start, what))
     }
 
     fn delete_range(&mut self, span: Span) -> Step {

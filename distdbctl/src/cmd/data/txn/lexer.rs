@@ -6,7 +6,7 @@ use std::fmt;
 use super::excerpt::excerpt;
 use super::{dollar_quote, escapes};
 
-/// An error or warning about a position in a transaction's text. Line and column count from 1.
+/// An error about a position in a transaction's text. Line and column count from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TxnDiagnostic {
     pub(super) line: usize,
@@ -44,7 +44,7 @@ pub(super) enum TxnDialect {
     EtcdOperation,
 }
 
-/// Reads the words of a transaction's text one at a time, and collects warnings.
+/// Reads the words of a transaction's text one at a time.
 #[derive(Debug)]
 pub(super) struct TxnLexer<'a> {
     text: &'a str,
@@ -54,14 +54,10 @@ pub(super) struct TxnLexer<'a> {
     /// Whether a CRLF line ending has been seen outside quotes. If so, the text is taken to be a
     /// CRLF file, and CRLF inside quotes is converted to LF.
     has_crlf: bool,
-    warnings: Vec<TxnDiagnostic>,
 }
 
 /// The operators and punctuation. Longer ones come first, so that `<=` is not read as `<`.
 const SIGNS: [&str; 11] = ["&&", "!=", "==", "<=", ">=", "=", "<", ">", ";", "(", ")"];
-
-/// The most warnings for one transaction; more would bury its output.
-const WARNINGS_MAX: usize = 8;
 
 pub(super) const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
@@ -72,7 +68,6 @@ impl<'a> TxnLexer<'a> {
             at: 0,
             dialect: TxnDialect::Own,
             has_crlf: text.ends_with("\r\n") || text.ends_with('\r'),
-            warnings: Vec::new(),
         }
     }
 
@@ -86,10 +81,6 @@ impl<'a> TxnLexer<'a> {
 
     pub(super) fn dialect(&self) -> TxnDialect {
         self.dialect
-    }
-
-    pub(super) fn into_warnings(self) -> Vec<TxnDiagnostic> {
-        self.warnings
     }
 
     /// Returns the offset of the next word, skipping white space and comments. Use it where no
@@ -200,6 +191,7 @@ impl<'a> TxnLexer<'a> {
             None => return self.missing(what),
             Some('"' | '\'') => excerpt(rest.lines().next().unwrap_or(rest)),
             Some(sign) if bare.is_empty() => format!("{sign}; quote a word that contains it"),
+            Some(_) if SIGNS.contains(&bare) => format!("{bare:?}"),
             Some(_) => format!("{:?}", excerpt(bare)),
         };
         self.diagnostic_at(offset, format!("expected {what}, found {found}"))
@@ -218,12 +210,6 @@ impl<'a> TxnLexer<'a> {
         let line = 1 + before.matches(LINE_ENDS).count() - before.matches("\r\n").count();
         let column = 1 + before.chars().rev().take_while(|c| !LINE_ENDS.contains(c)).count();
         TxnDiagnostic { line, column, what: what.to_string() }
-    }
-
-    pub(super) fn warn(&mut self, offset: usize, what: String) {
-        if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(self.diagnostic_at(offset, what));
-        }
     }
 
     fn go_to(&mut self, word: usize) {
@@ -270,11 +256,8 @@ impl<'a> TxnLexer<'a> {
         let bytes = match (opening, self.dialect) {
             ("'", _) => lines.into_bytes(),
             ("\"", TxnDialect::Own | TxnDialect::Uncommented) => {
-                let (text, warning) = escapes::double_quoted(&lines);
-                if let Some(what) = warning {
-                    self.warn(start, what);
-                }
-                text.into_bytes()
+                let text = escapes::double_quoted(&lines);
+                text.map_err(|what| self.diagnostic_at(start, what))?.into_bytes()
             }
             (_, _) => dollar_quote::unescape_all(lines.as_bytes()).map_err(|_| {
                 let offset = dollar_quote::unescape_all(body.as_bytes()).err().unwrap_or(0);

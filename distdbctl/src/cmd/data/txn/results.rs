@@ -23,11 +23,6 @@ enum TxnJsonOutput {
     General(Transacted),
 }
 
-/// The warning when the condition of a transaction in etcdctl's syntax is false. A script written
-/// for etcdctl may look for the word `FAILURE` on stdout, which distdbctl doesn't print.
-const FALSE_IN_ETCDCTL_SYNTAX: &str = "warning: the condition was false; unlike etcdctl, txn prints \
-    neither SUCCESS nor FAILURE on stdout, so check for exit code 3";
-
 pub(super) fn answer(
     request: &Request,
     line: &[u8],
@@ -40,20 +35,15 @@ pub(super) fn answer(
     };
     let done = txn::result(request, line)?;
     let mut lines = Vec::new();
+    if is_etcdctl_syntax {
+        lines.push(vec![if done.succeeded { "SUCCESS" } else { "FAILURE" }.into()]);
+    }
     let operation = txn::general(request).expect("only valid transactions are sent");
     add_lines(operation.branch(done.succeeded), &done.results, &mut lines)?;
-    let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
-    // A warning at this point means that the node truncated a list in the results. That makes the
-    // command fail. The exception, for backward compatibility, is a transaction sent as
-    // `Request::Txn`.
-    let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
-    if is_etcdctl_syntax && !done.succeeded {
-        warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());
-    }
-    let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+    let warning = truncation::in_results(&done.results);
     let printed = CommandOutput::new(TextOutput::Cells(lines), json)
         .or(done.succeeded, CliExitCode::CONDITION_FAILED);
-    Ok(Box::new(printed.or(is_ok, CliExitCode::BAD_DATA).with_warning(warning)))
+    Ok(Box::new(printed.or(warning.is_none(), CliExitCode::BAD_DATA).with_warning(warning)))
 }
 
 /// Appends one output line to `lines` for each executed operation of a transaction: its name, such

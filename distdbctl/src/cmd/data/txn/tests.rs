@@ -1,6 +1,6 @@
 //! Texts as people write them, and the transactions that they stand for.
 
-use common::ops::compare::{Relation, Target};
+use common::ops::compare::{Compare, Relation, Target};
 use common::ops::keys::{Incr, Range, Selection};
 use common::ops::txn::Txn;
 use common::value::Value;
@@ -23,31 +23,31 @@ fn a_transaction_reads_as_it_is_said() {
         then: vec![put("name", "bob"), Request::delete(Selection::Key(key("tmp")))],
         otherwise: vec![Request::get(key("name"), None)],
     };
-    assert_eq!(quiet(text), expected);
+    assert_eq!(valid(text), expected);
 }
 
 #[test]
 fn what_need_not_be_said_may_be_left_out() {
-    assert_eq!(quiet("put a 1; put b 2;").then, [put("a", "1"), put("b", "2")]);
-    let txn = quiet("if absent a then else incr a -3");
+    assert_eq!(valid("put a 1; put b 2;").then, [put("a", "1"), put("b", "2")]);
+    let txn = valid("if absent a then else incr a -3");
     assert_eq!(txn.compares[0].target, Target::Create(0));
     assert_eq!((txn.then.len(), txn.otherwise.len()), (0, 1));
-    assert_eq!(quiet("list; list a/; incr n").then[2], Request::Incr(Incr::new(key("n"))));
-    assert_eq!(quiet(""), Txn::default());
+    assert_eq!(valid("list; list a/; incr n").then[2], Request::Incr(Incr::new(key("n"))));
+    assert_eq!(valid(""), Txn::default());
 }
 
 #[test]
 fn lease_0_is_none() {
-    let txn = quiet("if lease(k) = 0 && lease(k) = '' then put k v --lease 0");
+    let txn = valid("if lease(k) = 0 && lease(k) = '' then put k v --lease 0");
     assert!(txn.compares.iter().all(|compare| compare.target == Target::Lease(None)));
     assert_eq!(txn.then, [put("k", "v")]);
 }
 
 #[test]
 fn a_quoted_word_is_what_it_says() {
-    let txn = quiet(r#"put "if" 'a "b" ; c'; put "x;y" "1\n\"2\"""#);
+    let txn = valid(r#"put "if" 'a "b" ; c'; put "x;y" "1\n\"2\"""#);
     assert_eq!(txn.then, [put("if", "a \"b\" ; c"), put("x;y", "1\n\"2\"")]);
-    assert_eq!(quiet("if key='' then").compares[0].target, Target::Value(value("")));
+    assert_eq!(valid("if key='' then").compares[0].target, Target::Value(value("")));
 }
 
 #[test]
@@ -61,50 +61,52 @@ fn backslashes_stay_unless_they_begin_an_escape() {
         (r"C:\new", r"C:\new"),
         (r"$'a\r\n\'\x41\101\u00e9\303\266\e'", "a\r\n'AAéö\x1b"),
     ] {
-        assert_eq!(quiet(&format!("put k {typed}")).then, [put("k", stored)], "{typed}");
+        assert_eq!(valid(&format!("put k {typed}")).then, [put("k", stored)], "{typed}");
     }
-    assert_eq!(quiet(r"put k $'\xff\0'").then[0].value().map(Value::as_bytes), Some(&[255, 0][..]));
+    assert_eq!(valid(r"put k $'\xff\0'").then[0].value().map(Value::as_bytes), Some(&[255, 0][..]));
 }
 
 #[test]
-fn a_backslash_that_may_be_meant_otherwise_gets_a_warning() {
-    for (typed, stored, warning) in [
-        (r"C:\new\data", "C:\new\\data", r"\n is a newline, but \d stays"),
-        (r"C:\temp", "C:\temp", r"\t is a tab"),
-        (r"\\host\share", r"\host\share", "one backslash"),
-        (r"a\r\n", "a\\r\n", r"\r stays"),
-        (r"\u00e9", r"\u00e9", r"\u stays"),
-        (r"\x41", r"\x41", r"\x stays"),
+fn a_backslash_that_may_be_meant_otherwise_is_refused() {
+    for (typed, what) in [
+        (r"C:\new\data", r"\n is a newline, but \d stays"),
+        (r"C:\temp", r"\t is a tab"),
+        (r"\\host\share", "one backslash"),
+        (r"a\r\n", r"\r stays"),
+        (r"\u00e9", r"\u stays"),
+        (r"\x41", r"\x stays"),
     ] {
-        let (txn, warnings) = parse(&format!("put k \"{typed}\"")).expect(typed);
-        assert_eq!(txn.then, [put("k", stored)], "{typed}");
-        assert!(matches!(&*warnings, [only] if only.what.contains(warning)), "{warnings:?}");
+        let mistake = parse(&format!("put k \"{typed}\"")).expect_err(typed);
+        assert!(mistake.what.contains(what), "{typed}: {mistake}");
     }
 }
 
 #[test]
-fn ordering_bytes_with_a_number_keeps_its_meaning_and_names_the_numeric_form() {
+fn ordering_bytes_with_a_number_is_refused_and_names_the_numeric_form() {
     for text in ["if s/n > 9 then", "if value(s/n) > \"9\" then", "value(s/n) > '9'"] {
-        let (txn, warnings) = parse(text).expect(text);
-        assert_eq!(txn.compares[0].target, Target::Value(value("9")));
-        assert!(warnings[0].what.contains("number(s/n) > 9"), "{warnings:?}");
+        let mistake = parse(text).expect_err(text);
+        assert!(mistake.what.contains("number(s/n) > 9"), "{mistake}");
     }
-    quiet("if n = 9 && n != 9 && bytes(n) < 09 && day > 2026-01-01 && rev(n) >= 9 then");
-    let json = r#"{"if":[{"key":"n","target":"value","is":"<","to":"5"}]}"#;
-    assert!(super::parse(json).expect(json).1[0].contains(r#""target":"number""#));
+    valid("if n = 9 && n != 9 && bytes(n) < 09 && day > 2026-01-01 && rev(n) >= 9 then");
+    let flat = r#"{"op":"transact","if":[{"key":"n","target":"value","is":"<","to":"5"}]}"#;
+    let nested = format!(r#"{{"op":"transact","else":[{flat}]}}"#);
+    for json in [&flat.replace("transact", "txn"), flat, &nested] {
+        let hint = super::parse(json).expect_err(json).hint.expect(json);
+        assert!(hint.contains(r#""target":"number""#), "{json}");
+    }
 }
 
 #[test]
 fn a_numeric_condition_keeps_all_digits() {
     let target = Target::Number("-0.10000000000000000001".parse().expect("a number"));
     let expected = Compare { key: key("n"), relation: Relation::AtLeast, target };
-    assert_eq!(quiet("if number(n)>=-0.10000000000000000001 then").compares, [expected]);
+    assert_eq!(valid("if number(n)>=-0.10000000000000000001 then").compares, [expected]);
 }
 
 #[test]
 fn the_layout_does_not_change_the_meaning() {
     let clean =
-        quiet("if a = 1 && exists b then put a 2; list; incr n; list c/ else get a; incr n end");
+        valid("if a = 1 && exists b then put a 2; list; incr n; list c/ else get a; incr n end");
     let lines =
         "if a = 1 &&\nexists b\nthen\nput a 2\nlist\nincr n\nlist c/\nelse\nget a\nincr n\nend\n";
     for text in [
@@ -115,16 +117,16 @@ fn the_layout_does_not_change_the_meaning() {
         format!("\n# it's a comment; put x y\n{}", lines.replace('\n', "  # don't\n#put x y\n")),
         "IF a == 1 && EXISTS(b); THEN PUT a 2; LIST; INCR n; GET c/ --prefix ELSE GET a; INCR n END;".into(),
     ] {
-        assert_eq!(quiet(&text), clean, "{text}");
+        assert_eq!(valid(&text), clean, "{text}");
     }
 }
 
 #[test]
 fn a_quoted_line_end_is_a_newline_in_a_file_with_crlf_and_otherwise_stays() {
-    assert_eq!(quiet("put a '1\r\n2'\r\n").then, [put("a", "1\n2")]);
-    assert_eq!(quiet("get a\r\nput a \"1\r\n2\"").then[1], put("a", "1\n2"));
+    assert_eq!(valid("put a '1\r\n2'\r\n").then, [put("a", "1\n2")]);
+    assert_eq!(valid("get a\r\nput a \"1\r\n2\"").then[1], put("a", "1\n2"));
     assert_eq!(
-        quiet("put a '1\r\n2'; put b '\r\n'\n").then,
+        valid("put a '1\r\n2'; put b '\r\n'\n").then,
         [put("a", "1\r\n2"), put("b", "\r\n")]
     );
 }
@@ -132,14 +134,14 @@ fn a_quoted_line_end_is_a_newline_in_a_file_with_crlf_and_otherwise_stays() {
 #[test]
 fn words_that_only_look_like_keywords_or_comments_are_words() {
     let list = |prefix: &str| Request::List(Range { prefix: prefix.into(), ..Range::new() });
-    assert_eq!(quiet("put a\n  1; put b #fff; put c # ; put d end").then, {
+    assert_eq!(valid("put a\n  1; put b #fff; put c # ; put d end").then, {
         [put("a", "1"), put("b", "#fff"), put("c", "#"), put("d", "end")]
     });
-    assert_eq!(quiet("list END; list\n a/; list #b").then, [list("END"), list("a/"), list("#b")]);
-    assert_eq!(quiet("list # ; list a/").then, [list("#"), list("a/")]);
-    assert_eq!(quiet("list # all keys").then, [list("")]);
-    assert_eq!(quiet("delete --ALL").then, [Request::delete(Selection::Key(key("--ALL")))]);
-    assert_eq!(quiet("if Exists = 1 &&\nlist = 2 then").compares[0].key, key("Exists"));
+    assert_eq!(valid("list END; list\n a/; list #b").then, [list("END"), list("a/"), list("#b")]);
+    assert_eq!(valid("list # ; list a/").then, [list("#"), list("a/")]);
+    assert_eq!(valid("list # all keys").then, [list("")]);
+    assert_eq!(valid("delete --ALL").then, [Request::delete(Selection::Key(key("--ALL")))]);
+    assert_eq!(valid("if Exists = 1 &&\nlist = 2 then").compares[0].key, key("Exists"));
 }
 
 #[test]
@@ -165,7 +167,7 @@ fn the_input_of_etcdctl_has_its_meaning() {
         ),
         ("\nput a 1\nput b 2\n\n\n", "put a 1; put b 2"),
     ] {
-        assert_eq!(quiet(theirs), quiet(ours), "{theirs}");
+        assert_eq!(valid(theirs), valid(ours), "{theirs}");
     }
 }
 
@@ -195,6 +197,10 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("delete --prefix", (1, 16), "a prefix"),
         ("delete --prefix ''", (1, 17), "--all"),
         ("delete '' --prefix", (1, 8), "--all"),
+        ("delete --prefix /", (1, 17), "--start / --end 0"),
+        ("put a x # y; put z 1", (1, 9), "comment"),
+        ("\n\ndel s\n", (2, 1), "else branch"),
+        ("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end", (2, 1), "ambiguous"),
         ("incr n much", (1, 8), "a number"),
         ("if a & b then", (1, 6), "&"),
         ("value(\"a\") = \"1\"\nput a 2", (2, 1), "an empty line"),
@@ -218,21 +224,11 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
 }
 
 #[test]
-fn operations_that_may_be_lost_or_unwanted_get_a_warning() {
-    for (text, what) in [("put a x # y; put z 1", "comment"), ("\n\ndel s\n", "else branch")] {
-        let (txn, warnings) = parse(text).expect(text);
-        assert!(txn.then.len() == 1 && warnings[0].what.contains(what), "{text}: {warnings:?}");
-    }
-}
-
-#[test]
-fn released_texts_of_several_lines_keep_their_meaning() {
-    let (txn, warnings) = parse("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end").expect("valid");
-    assert_eq!((txn.compares.len(), warnings.len()), (3, 1));
-    assert_eq!(quiet("if a = 1 then\n list\n #old\n get z\nend").then[0], quiet("list").then[0]);
-    assert_eq!(quiet("put method\n  GET").then, [put("method", "GET")]);
-    assert_eq!(quiet("\n  put a 1;\n\n  put b 2\n").then.len(), 2);
-    assert_eq!(quiet("\n  put a 1\n  put b 2\n\n").then.len(), 2);
+fn texts_of_several_lines_keep_their_meaning() {
+    assert_eq!(valid("if a = 1 then\n list\n #old\n get z\nend").then[0], valid("list").then[0]);
+    assert_eq!(valid("put method\n  GET").then, [put("method", "GET")]);
+    assert_eq!(valid("\n  put a 1;\n\n  put b 2\n").then.len(), 2);
+    assert_eq!(valid("\n  put a 1\n  put b 2\n\n").then.len(), 2);
 }
 
 #[test]
@@ -260,7 +256,7 @@ fn ranges_nesting_and_kept_values_make_a_general_transaction() {
         assert_eq!(super::parse(text), super::parse(json), "{text}");
         assert!(super::parse(text).is_ok(), "{text}");
     }
-    assert_eq!(quiet("put k --keep-value; delete --end").then[0], put("k", "--keep-value"));
+    assert_eq!(valid("put k --keep-value; delete --end").then[0], put("k", "--keep-value"));
 }
 
 /// A general transaction has other limits, and other JSON output.
@@ -272,16 +268,13 @@ fn a_range_that_equals_a_prefix_stays_general() {
 }
 
 /// A text that needs nothing of cluster version 2 is a simple transaction.
-fn parse(text: &str) -> Result<(Txn, Vec<TxnDiagnostic>), TxnDiagnostic> {
-    let (Request::Txn(txn), warnings) = dialect::parse(text)? else { panic!("{text} is general") };
-    Ok((txn, warnings))
+fn parse(text: &str) -> Result<Txn, TxnDiagnostic> {
+    let (Request::Txn(txn), _) = dialect::parse(text)? else { panic!("{text} is general") };
+    Ok(txn)
 }
 
-/// The transaction of a text that deserves no warning.
-fn quiet(text: &str) -> Txn {
-    let (txn, warnings) = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-    assert_eq!(warnings, [], "{text}");
-    txn
+fn valid(text: &str) -> Txn {
+    parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 fn key(text: &str) -> common::key::Key {

@@ -12,7 +12,7 @@ use crate::term::flags::words;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WatchArgs {
-    /// The key; default: all keys
+    /// The key, or a prefix that ends in /; default: all keys
     #[arg(conflicts_with_all = ["start", "end"])]
     pub(crate) key: Option<OsString>,
     /// Watch all keys that begin with KEY
@@ -55,6 +55,13 @@ pub(crate) struct WatchArgs {
     /// The command to run for changes
     #[arg(last = true, value_name = "CMD", conflicts_with = "binary")]
     pub(crate) command: Vec<OsString>,
+}
+
+impl WatchArgs {
+    /// Whether KEY stands for all keys that begin with it.
+    pub(crate) fn is_of_prefix(&self) -> bool {
+        self.prefix || self.key.as_ref().is_some_and(|key| key.as_encoded_bytes().ends_with(b"/"))
+    }
 }
 
 words! {
