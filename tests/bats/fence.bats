@@ -70,7 +70,7 @@ revision() {
     ctl mode set app/causal/ causal
     lose_lock
     echo 'k=new' >new.env
-    echo '{"key":"app/new","value":"v"}' >export
+    echo '{"key":"app/new","value":"v"}' >export.json
     before=$(revision)
     while read -r command; do
         echo "$command"
@@ -94,7 +94,7 @@ apply new.env app/
 revert app/k $old
 revert --prefix app/ $old
 edit app/k
-import export --on-conflict skip
+import export.json --on-conflict skip
 queue push jobs item
 call incr '{"key":"n"}'
 call put_many '{"puts":[{"key":"k","value":"v"}]}'
@@ -180,6 +180,7 @@ END
 }
 
 @test "the next holder, and a command outside the lock, can repeat a write with --once" {
+    # shellcheck disable=SC2086
     for wrapper in 'ctl lock l --' 'ctl lock l --' env; do
         expect 0 $wrapper distdbctl incr n --once a
         [ "$output" = 1 ]
@@ -263,4 +264,17 @@ END
     expect 6 late distdbctl --host db1 incr n
     expect 0 late distdbctl --host db1 put causal/k v
     [ "$(wc -l <logins)" = 2 ]
+}
+
+@test "a queue's worker, its job and register work under a lock, and are fenced by it" {
+    ctl lock l -- distdbctl queue push jobs a
+    ctl queue push jobs b
+    ctl lock l -- distdbctl queue take jobs -- distdbctl incr 'done'
+    expect 0 ctl lock l -- distdbctl register web address -- distdbctl list ''
+    [[ $output == *address* ]]
+    lose_lock
+    expect 6 late distdbctl queue take jobs -- distdbctl incr 'done'
+    holds node1 'done' 1
+    expect 0 late distdbctl register web address -- distdbctl list ''
+    [[ $output != *address* ]]
 }

@@ -33,7 +33,7 @@ lock_next() {
     # T9: nor does the late one take the lock from the new holder.
     [ "$(ctl leader l -o json | jq .token)" = "$(token_of second)" ]
     old=$(token_of first) new=$(token_of second)
-    expect 3 ctl call put "{\"key\":\"k\",\"value\":\"late\",\"fence\":$old}"
+    expect 6 ctl call put "{\"key\":\"k\",\"value\":\"late\",\"fence\":$old}"
     expect 0 ctl call put "{\"key\":\"k\",\"value\":\"new\",\"fence\":$new}"
 }
 

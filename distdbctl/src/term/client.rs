@@ -187,7 +187,7 @@ impl CliNodeClient {
         if let Some((_, seen)) = &session {
             seen.tell(&mut call.request);
         }
-        let outcome = self.run_fenced(call)?;
+        let outcome = self.run_fenced(call, self.deadline())?;
         if let Some((file, before)) = session {
             let seen = outcome.as_ref().map_or_else(Seen::by, |line| Seen::of(line));
             let seen = seen.map_err(CliError::from);
@@ -200,11 +200,23 @@ impl CliNodeClient {
         Ok(outcome?)
     }
 
+    /// Like [`Self::call`], but ignores the session, and retries until `deadline`.
+    pub(crate) fn call_fenced_until<R: DeserializeOwned>(
+        &mut self,
+        request: &Request,
+        deadline: Deadline,
+    ) -> Result<R, CliError> {
+        result(&self.run_fenced(Call::new(request.clone()), deadline)??)
+    }
+
     /// Sends `call` with retries, fenced if this process is under a lock. The outer error means
     /// that nothing was written.
-    fn run_fenced(&mut self, call: Call) -> Result<Result<Vec<u8>, Error>, CliError> {
-        let deadline = self.deadline();
-        let mut plan = self.plan_fence(&call)?;
+    fn run_fenced(
+        &mut self,
+        call: Call,
+        deadline: Deadline,
+    ) -> Result<Result<Vec<u8>, Error>, CliError> {
+        let mut plan = self.fence.plan(&mut self.link, &call, deadline)?;
         if let FencePlan::Fenced(fenced) = plan {
             let error = match self.link.run::<IgnoredAny>(self.link.attempts(*fenced, deadline)) {
                 Ok((_, line)) => return Ok(Ok(fence::in_original_form(&call.request, line))),
@@ -283,8 +295,8 @@ impl CliNodeClient {
         Ok(Some((file, seen)))
     }
 
-    /// Like [`Self::call`], but ignores the session, retries until `deadline`, and returns the
-    /// reply with its header.
+    /// Like [`Self::call`], but ignores the session and any enclosing lock, retries until
+    /// `deadline`, and returns the reply with its header.
     pub(crate) fn call_until<R: DeserializeOwned>(
         &mut self,
         request: &Request,

@@ -77,10 +77,6 @@ impl UnloggedLeaseClient {
 
     fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         let deadline = Deadline::after(self.request_timeout());
-        Ok(self
-            .client
-            .call_until(request, deadline)?
-            .result
-            .expect("a successful reply has a result"))
+        self.client.call_fenced_until(request, deadline)
     }
 }
