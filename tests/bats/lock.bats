@@ -144,17 +144,17 @@ load locks
     eventually is_dead "$(command_of first)"
 }
 
-@test "T7: what a command leaves behind ends before the lock is free" {
+@test "T7: what a leader leaves behind ends before the election is free" {
     touch go-first
     for way in env setsid; do
         rm -f kin-first
-        expect 0 ctl lock l -- ./work first $way
+        expect 0 ctl elect l v -- ./work first $way
         is_dead "$(cat kin-first)"
     done
     nobody_met
 }
 
-@test "what a command leaves behind is killed, even if the guard is paused beyond its grace period" {
+@test "what a leader leaves behind is killed, even if the guard is paused beyond its grace period" {
     cat >stubborn <<'END'
 trap 'kill -STOP "$1"; read -rt 3.5 <>never; kill -CONT "$1"' TERM
 echo $$ >stubborn.pid
@@ -162,7 +162,7 @@ echo >ready
 while :; do read -rt 0.05 <>never; done
 END
     mkfifo ready
-    ctl lock l --ttl 1m -- bash -c 'bash stubborn $PPID & read -r <ready' &>out 3>&-
+    ctl elect l v --ttl 1m -- bash -c 'bash stubborn $PPID & read -r <ready' &>out 3>&-
     helpers+=("$(<stubborn.pid)")
     is_dead "$(<stubborn.pid)"
 }

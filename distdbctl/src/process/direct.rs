@@ -132,6 +132,9 @@ impl DirectCommand {
 
     fn forward_signals(&mut self, running: Option<Pid>) {
         while let Some(received) = self.signals.next() {
+            if received.asks_to_stop() && self.run.is_echo_of_stop(received.sender) {
+                continue;
+            }
             self.is_stop_requested |= received.asks_to_stop();
             if let Some(instruction) = RunInstruction::for_signal(received, running, self.kind) {
                 self.run.instruct(instruction);

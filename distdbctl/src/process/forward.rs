@@ -5,30 +5,33 @@
 //! and the rest of a pipeline, so it is never signalled as a whole. Without a terminal, the command
 //! leads a group of its own.
 
+use std::collections::BTreeSet;
+
 use distdb_process::signals::ENDING;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
-use crate::process::helper::descendants;
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
+use crate::process::tree::ProcessTree;
 
-/// The signals that are forwarded to the whole process group of the user's command. The command may
-/// be a shell script, and a shell runs its trap only after its current child has ended, so that
-/// child needs the signal too.
-///
-/// Other signals go to the command alone. SIGHUP, for example, may tell a server to reload, but
-/// would kill its workers.
-const FOR_GROUP: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
-
-/// A signal that is to be sent to a command, and perhaps to the command's process group.
+/// A signal that is to be sent to a command, and perhaps to some of its descendants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardedSignal {
     pub(super) signal: SignalNumber,
-    /// Whether the signal also goes to those of the command's descendants that are in its process
-    /// group.
-    pub(super) is_for_group: bool,
+    pub(super) reach: SignalReach,
+}
+
+/// Which processes get a signal for a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SignalReach {
+    /// The command alone. SIGHUP, for example, tells a server to reload, but kills its workers.
+    Command,
+    /// The command, and the children of shells, as rule 1 of [`stopping`](super::stopping) says.
+    ThroughShells,
+    /// The command's process group, as for a signal that a terminal sends.
+    Group,
 }
 
 impl ForwardedSignal {
@@ -52,84 +55,59 @@ impl ForwardedSignal {
         if signal == Signal::SIGCHLD || is_from_terminal && is_left_to_terminal {
             return None;
         }
-        Some(Self { signal, is_for_group: is_from_terminal || signal.is_among(FOR_GROUP) })
+        let reach = if is_from_terminal {
+            SignalReach::Group
+        } else if received.asks_to_stop() {
+            SignalReach::ThroughShells
+        } else {
+            SignalReach::Command
+        };
+        Some(Self { signal, reach })
     }
 
-    pub(crate) fn to_group(signal: Signal) -> Self {
-        Self { signal: signal.into(), is_for_group: true }
+    pub(super) fn through_shells(signal: Signal) -> Self {
+        Self { signal: signal.into(), reach: SignalReach::ThroughShells }
     }
 
     pub(super) fn to_command(signal: SignalNumber) -> Self {
-        Self { signal, is_for_group: false }
+        Self { signal, reach: SignalReach::Command }
     }
 
-    /// Sends the signal. Only the command's parent may call this, and only before it has reaped
-    /// the command, because the pid can be reused afterwards.
-    pub(crate) fn send(self, command: Pid) {
-        self.send_and_resume(command, self.signal.is_among(ENDING));
-    }
-
-    /// Sends the signal to make the command end, followed by SIGCONT so that a suspended process
-    /// can act on it. Returns the processes that were signalled.
-    pub(super) fn send_to_stop(self, command: Pid) -> Vec<Pid> {
-        let recipients = self.recipients(command);
-        if self.reaches_whole_group(command) {
-            self.send_and_resume(command, true);
-        } else {
-            signal_each(&recipients, self.signal, true);
+    /// Sends the signal to the command or its group; the children of shells are left to the caller.
+    /// With `is_stop`, SIGCONT follows any signal, and not only a terminating one.
+    ///
+    /// Only the command's parent may call this, and only before it has reaped the command, because
+    /// the pid can be reused afterwards.
+    pub(super) fn send(self, command: Pid, is_stop: bool) {
+        let mut signals = vec![self.signal];
+        if is_stop || self.signal.is_among(ENDING) {
+            // A stopped process can't act on the signal until it is resumed.
+            signals.push(Signal::SIGCONT.into());
         }
-        recipients
-    }
-
-    /// Sends the signal. With `resumes`, SIGCONT follows, because a stopped process can't act on
-    /// the signal until it is resumed.
-    fn send_and_resume(self, command: Pid, resumes: bool) {
-        if !self.reaches_whole_group(command) {
-            return signal_each(&self.recipients(command), self.signal, resumes);
+        let is_for_group = self.reach == SignalReach::Group;
+        let leads_group = is_for_group && getpgid(Some(command)) == Ok(command);
+        let pids =
+            if is_for_group && !leads_group { group_below(command) } else { [command].into() };
+        for signal in signals {
+            for pid in &pids {
+                if leads_group {
+                    signal.send_to_group(*pid);
+                } else {
+                    signal.send_to(*pid);
+                }
+            }
         }
-        self.signal.send_to_group(command);
-        if resumes {
-            SignalNumber::from(Signal::SIGCONT).send_to_group(command);
-        }
-    }
-
-    fn reaches_whole_group(self, command: Pid) -> bool {
-        self.is_for_group && getpgid(Some(command)) == Ok(command)
-    }
-
-    fn recipients(self, command: Pid) -> Vec<Pid> {
-        if !self.is_for_group {
-            return vec![command];
-        }
-        let group = getpgid(Some(command));
-        if group == Ok(command) {
-            // The command leads its own process group. Search for the members among all descendants
-            // of this process, not just the command's. If a member's parent has died, this process
-            // has adopted it.
-            let mut members = descendants::of(getpid());
-            members.retain(|pid| getpgid(Some(*pid)) == group);
-            return members;
-        }
-        let mut pids = vec![command];
-        pids.extend(descendants::of(command));
-        let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
-        // Skip the descendants of a nested `distdbctl`. It forwards the signal to them itself, so
-        // they would get it twice.
-        let wrappers = pids.iter().copied().filter(|pid| descendants::is_distdbctl(*pid));
-        let nested: Vec<_> = apart.into_iter().chain(wrappers).flat_map(descendants::of).collect();
-        pids.retain(|pid| !nested.contains(pid));
-        pids
     }
 }
 
-/// Sends `signal` to each process. With `resumes`, SIGCONT follows.
-pub(super) fn signal_each(pids: &[Pid], signal: SignalNumber, resumes: bool) {
-    for pid in pids {
-        signal.send_to(*pid);
-    }
-    if resumes {
-        for pid in pids {
-            SignalNumber::from(Signal::SIGCONT).send_to(*pid);
-        }
-    }
+/// Returns `command`, and those of its descendants that are in its process group. It omits the
+/// descendants of a nested `distdbctl`, which would forward the signal to them a second time.
+fn group_below(command: Pid) -> BTreeSet<Pid> {
+    let group = getpgid(Some(command));
+    let tree = ProcessTree::read(&[]);
+    let wrappers = tree.wrappers();
+    let is_followed = |parent, child| !wrappers.contains(&parent) && getpgid(Some(child)) == group;
+    let mut members = tree.below(command, is_followed);
+    members.insert(command);
+    members
 }

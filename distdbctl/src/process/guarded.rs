@@ -19,6 +19,7 @@ use crate::process::helper::{ChildSetup, descendants, not_run};
 use crate::process::run::{RunInstruction, RunSettings, UserCommand};
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines, notices};
+use crate::process::tree::ProcessTree;
 use crate::process::{terminal, waiting};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -41,21 +42,19 @@ pub(crate) enum RunEnd {
     Unguarded,
 }
 
-impl RunEnd {
-    /// Returns the exit code of a command that ran without a lease, and so had no deadline to miss.
-    /// Fails if the guard process that supervised the command was killed.
-    pub(crate) fn exit_without_lease(self) -> Result<CliExitCode, CliError> {
-        match self {
-            Self::Exited(exit) => Ok(exit),
-            Self::Late | Self::Unguarded => Err(guard_was_killed()),
-        }
-    }
+/// The error for a command that was killed because the guard process that supervised it was killed.
+/// `survivors` names its processes that still run.
+pub(crate) fn guard_was_killed(survivors: Option<&str>) -> CliError {
+    let message = match survivors {
+        None => "the command was killed because its guard process was killed".to_owned(),
+        Some(names) => format!("the command has lost its guard process; {}", still_running(names)),
+    };
+    Failure::new(ErrorCode::Internal, message).into()
 }
 
-/// The error for a command that was killed because the guard process that supervised it was killed.
-pub(crate) fn guard_was_killed() -> CliError {
-    let message = "the command was killed because its guard process was killed";
-    Failure::new(ErrorCode::Internal, message).into()
+/// The part of an error that names the processes that have survived SIGKILL.
+pub(crate) fn still_running(survivors: &str) -> String {
+    format!("SIGKILL has no effect, and the command still runs: {survivors}")
 }
 
 /// One execution of a user's command under a guard: a helper process that is the command's parent.
@@ -82,6 +81,9 @@ pub(crate) struct GuardedCommand {
     /// running.
     early_exit: Option<CliExitCode>,
     has_confirmed_end: bool,
+    is_stop_requested: bool,
+    /// The names of the processes that still ran when the guard was gone, despite SIGKILL.
+    survivors: Option<String>,
     end: Option<RunEnd>,
     style: StderrMessageStyle,
 }
@@ -135,6 +137,8 @@ impl GuardedCommand {
             bystanders,
             early_exit: None,
             has_confirmed_end: false,
+            is_stop_requested: false,
+            survivors: None,
             end: None,
             style,
         })
@@ -166,11 +170,19 @@ impl GuardedCommand {
     }
 
     /// Waits until the guard process has finished supervising the command. Meanwhile, forwards the
-    /// signals that this process receives to the command.
-    pub(crate) fn wait_for_end(&mut self, signals: &UnixSignalReader) -> RunEnd {
+    /// signals that this process receives to the command. This is for a command without a lease:
+    /// it returns the exit code, and fails if the guard was killed.
+    pub(crate) fn wait_for_end(
+        &mut self,
+        signals: &UnixSignalReader,
+    ) -> Result<CliExitCode, CliError> {
         loop {
-            if let Some(end) = self.poll(|| signals.next()) {
-                return end;
+            match self.poll(|| signals.next()) {
+                Some(RunEnd::Exited(exit)) => return Ok(exit),
+                Some(RunEnd::Late | RunEnd::Unguarded) => {
+                    return Err(guard_was_killed(self.survivors()));
+                }
+                None => {}
             }
             self.confirm_command_end();
             waiting::until_readable([self.reports.as_fd(), signals.as_fd()]);
@@ -180,8 +192,23 @@ impl GuardedCommand {
     /// Returns the command's exit code once the command has ended, even if its descendants still
     /// run.
     pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
-        let of_run = |end: RunEnd| end.exit_without_lease().unwrap_or(CliExitCode::BROKEN);
+        let of_run = |end| match end {
+            RunEnd::Exited(exit) => exit,
+            RunEnd::Late | RunEnd::Unguarded => CliExitCode::BROKEN,
+        };
         self.early_exit.or(self.end.map(of_run))
+    }
+
+    /// Whether a signal has requested a stop before the run's end was seen.
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.is_stop_requested
+    }
+
+    /// Returns the names of the processes that SIGKILL has not ended, once the guard has finished.
+    /// A guard itself waits for those, so there are some only if the guard was killed, or was given
+    /// up at the lease's deadline.
+    pub(crate) fn survivors(&self) -> Option<&str> {
+        self.survivors.as_deref()
     }
 
     /// Returns the pipe that becomes readable when the guard process sends a message about the
@@ -218,12 +245,13 @@ impl GuardedCommand {
         if now < self.deadlines.kill_at {
             return;
         }
-        for pid in descendants::of(pid_of(&self.guard)) {
+        let tree = ProcessTree::read(&self.bystanders);
+        for pid in tree.below(pid_of(&self.guard), |_, _| true) {
             let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
-            // The guard process is paused or hung, so kill it. This process then adopts its
-            // children, and `on_guard_died` kills them.
+            // The guard process is paused or hung, or waits for a process that survives SIGKILL.
+            // This process adopts its children, and `on_guard_died` kills or names them.
             let _ = self.guard.kill();
         }
     }
@@ -241,6 +269,7 @@ impl GuardedCommand {
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
+        self.is_stop_requested |= received.asks_to_stop();
         if let Some(instruction) = RunInstruction::for_signal(received, running, self.kind) {
             self.instruct(&instruction);
         }
@@ -297,7 +326,7 @@ impl GuardedCommand {
     /// reporting an outcome. That happens if the guard was killed, or could not start the command.
     fn on_guard_died(&mut self) -> RunEnd {
         let status = self.guard.wait();
-        descendants::kill_except(&self.bystanders);
+        self.survivors = descendants::kill_except(&self.bystanders);
         if BootClockInstant::now() >= self.deadlines.kill_at {
             return RunEnd::Late;
         }

@@ -5,25 +5,28 @@
 //! which sets up the process and then executes the command.
 
 pub(crate) mod check_guard;
+pub(crate) mod death_signal;
 pub(crate) mod descendants;
 pub(crate) mod guard;
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::{CString, OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, PipeWriter, Read};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
-use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getpid, getppid};
+use nix::sys::signal::{SigSet, Signal};
+use nix::unistd::{Pid, execvp, getpid, getppid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::process::signal_number::SignalNumber;
 use crate::process::signals::SignalsBlockedByUs;
 use crate::process::terminal;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -37,8 +40,13 @@ const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
 const CHECK_GUARD: &str = "__check_guard";
 const DRY_RUN: &str = "__dry_run";
+const DEATH_SIGNAL: &str = "__death_signal";
+const KEEP_SIGPIPE: &str = "__keep_sigpipe";
 
 const LISTEN_PID: &str = "LISTEN_PID";
+
+/// The variable in which systemd names the process that it has started for a unit.
+const SYSTEMD_EXEC_PID: &str = "SYSTEMD_EXEC_PID";
 
 /// The safety margin when testing whether a command's arguments and environment fit the kernel's
 /// size limit. It leaves room for what a wrapper program adds.
@@ -56,6 +64,9 @@ pub(crate) struct ChildSetup {
     /// take over. `LISTEN_PID` must then be changed to the command's pid, because a server ignores
     /// the sockets otherwise.
     gets_listen_pid: bool,
+    /// Whether systemd has started distdbctl, so that the command stands in for a unit's main
+    /// process. It then keeps SIGPIPE ignored, and so does the command of a nested `distdbctl`.
+    is_main_process: bool,
     /// How to format the error message on stderr if the user's command can't be executed.
     style: StderrMessageStyle,
 }
@@ -75,6 +86,7 @@ impl ChildSetup {
             blocked_signals: SignalsBlockedByUs::now(),
             gets_descriptors: false,
             gets_listen_pid: false,
+            is_main_process: false,
             style,
         }
     }
@@ -82,9 +94,9 @@ impl ChildSetup {
     /// Passes the file descriptors of distdbctl's caller on to the command, as if it were run
     /// directly.
     pub(crate) fn with_callers_descriptors(self) -> Self {
-        let listen_pid = std::env::var(LISTEN_PID).ok().and_then(|pid| pid.parse().ok());
-        let gets_listen_pid = listen_pid == Some(std::process::id());
-        Self { gets_descriptors: true, gets_listen_pid, ..self }
+        let gets_listen_pid = names_this_process(LISTEN_PID);
+        let is_main_process = names_this_process(SYSTEMD_EXEC_PID);
+        Self { gets_descriptors: true, gets_listen_pid, is_main_process, ..self }
     }
 
     pub(super) fn style(&self) -> StderrMessageStyle {
@@ -93,15 +105,42 @@ impl ChildSetup {
 
     /// Builds the command line that runs this program as the helper process `name`.
     fn command(&self, name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
-        // /proc/self/exe works even if the program's file has been replaced or deleted meanwhile.
-        let mut command = Command::new("/proc/self/exe");
-        let settings = serde_json::to_string(settings).expect("numbers serialize");
-        command.arg0("distdbctl").arg(name).arg(settings).args(words);
+        let mut command = helper_command(name, settings, words);
         if !self.shares_group {
             command.process_group(0);
         }
         command
     }
+}
+
+fn helper_command(name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
+    // /proc/self/exe works even if the program's file has been replaced or deleted meanwhile.
+    let mut command = Command::new("/proc/self/exe");
+    let settings = serde_json::to_string(settings).expect("numbers serialize");
+    command.arg0("distdbctl").arg(name).arg(settings).args(words);
+    command
+}
+
+fn names_this_process(variable: &str) -> bool {
+    std::env::var(variable).is_ok_and(|pid| pid.parse() == Ok(std::process::id()))
+}
+
+/// Builds the command with which this process replaces itself by the user's command `words`.
+pub(crate) fn replacement(words: &[OsString]) -> Command {
+    user_command(words, names_this_process(SYSTEMD_EXEC_PID))
+}
+
+/// Builds the user's command `words`. systemd starts a unit's main process with SIGPIPE ignored, but
+/// `Command` resets that signal. So with `is_main_process`, a helper executes the command instead.
+///
+/// Whether the signal was really ignored can't be found out: Rust ignores it before `main`.
+fn user_command(words: &[OsString], is_main_process: bool) -> Command {
+    if is_main_process {
+        return helper_command(KEEP_SIGPIPE, &(), words);
+    }
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
+    command
 }
 
 /// The settings of the launcher: a child process that runs this program again, sets up its own
@@ -112,7 +151,9 @@ pub(crate) struct ChildLaunchSpec {
     parent: i32,
     /// The signal that the kernel sends the user's command when its parent dies
     /// (`PR_SET_PDEATHSIG`).
-    on_orphaned: i32,
+    on_orphaned: Option<SignalNumber>,
+    /// The value of `--stop-signal`, which the command must be able to receive.
+    stop_signal: Option<SignalNumber>,
     /// The reading end of a pipe that delays the start. The child waits for end of file on it
     /// before it executes the user's command. The parent holds the writing end,
     /// [`LaunchedChild::gate`]. `None` means no delay.
@@ -126,7 +167,8 @@ pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
     /// A pipe that holds the child back: the child executes the user's command only once this is
-    /// dropped. It is `Some` only if the child shares distdbctl's process group.
+    /// dropped. It is `Some` if the child shares distdbctl's process group, or if it is to get a
+    /// [`death_signal`] sender first.
     ///
     /// This keeps a Ctrl-C during startup from arriving twice, once from the terminal and once
     /// forwarded by distdbctl. The waiting child blocks signals, and the kernel merges two pending
@@ -139,18 +181,23 @@ impl ChildLaunchSpec {
     /// `on_orphaned` when the spawning thread ends.
     pub(crate) fn spawn(
         setup: ChildSetup,
-        on_orphaned: Signal,
+        on_orphaned: Option<Signal>,
+        stop_signal: Option<SignalNumber>,
         words: &[OsString],
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<LaunchedChild> {
-        let (theirs, gate) = setup.shares_group.then(io::pipe).transpose()?.unzip();
+        let has_gate = setup.shares_group || on_orphaned.is_none();
+        let (theirs, gate) = has_gate.then(io::pipe).transpose()?.unzip();
         if let Some(theirs) = &theirs {
             fcntl(theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
-        let parent = getpid().as_raw();
-        let on_orphaned = on_orphaned as i32;
-        let launch =
-            Self { parent, on_orphaned, gate: theirs.as_ref().map(AsRawFd::as_raw_fd), setup };
+        let launch = Self {
+            parent: getpid().as_raw(),
+            on_orphaned: on_orphaned.map(SignalNumber::from),
+            stop_signal,
+            gate: theirs.as_ref().map(AsRawFd::as_raw_fd),
+            setup,
+        };
         let mut command = launch.setup.command(LAUNCH, &launch, words);
         configure(&mut command);
         let process = command.spawn()?;
@@ -158,9 +205,11 @@ impl ChildLaunchSpec {
     }
 
     fn run(self, words: &[OsString]) -> CliExitCode {
-        let [program, arguments @ ..] = words else { return CliExitCode::USAGE };
-        let mut command = Command::new(program);
-        command.args(arguments);
+        let Some(program) = words.first() else { return CliExitCode::USAGE };
+        let mut command = user_command(words, self.setup.is_main_process);
+        if self.setup.is_main_process {
+            command.env(SYSTEMD_EXEC_PID, getpid().to_string());
+        }
         if self.setup.gets_listen_pid {
             // Pass on the sockets of systemd's socket activation. `LISTEN_PID` must name the
             // process that uses them. That is this child process, which is about to become the
@@ -176,7 +225,7 @@ impl ChildLaunchSpec {
     }
 
     fn prepare(&self) -> io::Result<()> {
-        prctl::set_pdeathsig(Signal::try_from(self.on_orphaned)?)?;
+        prctl::set_pdeathsig(self.on_orphaned.and_then(SignalNumber::named))?;
         if let Some(gate) = self.gate {
             take_over(gate, OpenOptions::new().read(true))?.read_to_end(&mut Vec::new())?;
         }
@@ -188,8 +237,28 @@ impl ChildLaunchSpec {
         if !self.setup.gets_descriptors {
             inherited::close_all();
         }
+        if let Some(signal) = self.stop_signal {
+            make_receivable(signal)?;
+        }
         Ok(self.setup.blocked_signals.unblock()?)
     }
+}
+
+/// Makes the program that this process executes start with `signal` neither ignored nor blocked. A
+/// script's `&` ignores SIGINT and SIGQUIT, and a shell can't trap a signal that it has inherited as
+/// ignored.
+fn make_receivable(signal: SignalNumber) -> io::Result<()> {
+    let number = signal.as_raw();
+    if !signal_hook::consts::FORBIDDEN.contains(&number) {
+        // Executing a program resets a handler to the default action. Until then, the handler exits
+        // as if by that action, so that an early stop is not lost.
+        signal_hook::flag::register_conditional_shutdown(
+            number,
+            128 + number,
+            Arc::new(true.into()),
+        )?;
+    }
+    Ok(SigSet::from_iter(signal.named()).thread_unblock()?)
 }
 
 /// Tests whether a command's arguments and variables fit the kernel's size limit, by starting a
@@ -219,6 +288,8 @@ pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
         LAUNCH => Some(parse_settings::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&parse_settings(settings)?, words)),
         CHECK_GUARD => Some(check_guard::run(&parse_settings(settings)?, words)),
+        DEATH_SIGNAL => Some(death_signal::run(parse_settings(settings)?)),
+        KEEP_SIGPIPE => Some(execute_with_sigpipe_ignored(words.first()?, words)),
         DRY_RUN => Some(CliExitCode::DONE),
         _ => None,
     }
@@ -228,6 +299,13 @@ fn execute_without_descriptors(program: &OsStr, arguments: &[OsString]) -> CliEx
     inherited::close_all();
     let error = Command::new(program).args(arguments).exec();
     CliOutputStreams::new(&GlobalFlags::default()).fail(&not_run(program, &error))
+}
+
+fn execute_with_sigpipe_ignored(program: &OsStr, words: &[OsString]) -> CliExitCode {
+    let c_string = |word: &OsString| CString::new(word.as_encoded_bytes()).expect("it has no NUL");
+    let words: Vec<_> = words.iter().map(c_string).collect();
+    let Err(errno) = execvp(&words[0], &words);
+    CliOutputStreams::new(&GlobalFlags::default()).fail(&not_run(program, &errno.into()))
 }
 
 fn parse_settings<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {

@@ -3,38 +3,37 @@
 //! children. For a hook, the parent is a subreaper only during a stop, because a hook may start
 //! daemons.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ChildStdin, Command, ExitStatus};
-use std::time::Duration;
 
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid, getsid};
 use rustix::process::WaitOptions;
 use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::BootClockInstant;
-use crate::process::forward::{self, ForwardedSignal};
+use crate::process::forward::{ForwardedSignal, SignalReach};
+use crate::process::helper::death_signal::DeathSignalSender;
 use crate::process::helper::{ChildLaunchSpec, ChildSetup, LaunchedChild, descendants};
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
+use crate::process::stopping::recipients::Deliveries;
 use crate::process::stopping::{
-    CommandKind, KillDeadlines, KillReason, StopNotice, StopPolicy, StopStep, UserStopRequest,
+    CommandKind, KillDeadlines, NeededFacts, StopNotice, StopPolicy, StopStep, UserStopRequest,
 };
+use crate::process::tree::{self, ProcessNames, ProcessTree};
 use crate::term::exit::CliExitCode;
-
-/// The interval at which SIGKILL is repeated until the user's command has died. Each round also
-/// kills any new descendants.
-const KILL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A command that the user has given, and how it is to be stopped.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct UserCommand<'a> {
     pub(crate) words: &'a [OsString],
     pub(crate) kind: CommandKind,
-    /// The value of `--stop-signal`; `None` means SIGTERM to the command's process group.
+    /// The value of `--stop-signal`; `None` means SIGTERM.
     pub(crate) stop_signal: Option<SignalNumber>,
 }
 
@@ -50,8 +49,7 @@ impl<'a> UserCommand<'a> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunSettings {
     pub(crate) kind: CommandKind,
-    /// The signal that asks the command to stop, from `--stop-signal`. `None` means SIGTERM to the
-    /// command's process group.
+    /// The signal that asks the command to stop, from `--stop-signal`. `None` means SIGTERM.
     pub(crate) stop_signal: Option<SignalNumber>,
     pub(crate) deadlines: KillDeadlines,
     pub(crate) setup: ChildSetup,
@@ -94,12 +92,13 @@ impl RunInstruction {
         running: Option<Pid>,
         kind: CommandKind,
     ) -> Option<Self> {
-        let ReceivedSignal { signal, is_from_terminal, .. } = received;
+        let ReceivedSignal { signal, is_from_terminal, sender, .. } = received;
         let forward = ForwardedSignal::of(received, running);
-        // For a hook, such as the reload command of `render`, only forward the signal. Stopping the
-        // hook with all its descendants would also end a server that it has just started.
-        if received.asks_to_stop() && kind != CommandKind::Hook {
-            return Some(Self::UserStop(UserStopRequest { signal, is_from_terminal, forward }));
+        // A hook may be an editor, to which Ctrl-C means something else.
+        let is_left_to_hook = kind == CommandKind::Hook && is_from_terminal;
+        if received.asks_to_stop() && !is_left_to_hook {
+            let request = UserStopRequest { signal, is_from_terminal, sender, forward };
+            return Some(Self::UserStop(request));
         }
         forward.map(Self::Signal)
     }
@@ -127,8 +126,14 @@ pub(crate) struct CommandRun {
     bystanders: Vec<Pid>,
     /// The command's exit code, once the command has been reaped.
     exit: Option<CliExitCode>,
+    /// Signals the command if this process dies; only for [`CommandKind::Restartable`], and only
+    /// while the command runs.
+    death_signal: Option<DeathSignalSender>,
+    /// The command, and all processes that were listed while the run was being ended.
+    seen: BTreeSet<Pid>,
+    /// The processes to report as killed once the run is over. `None` if any has survived KILL.
+    killed: Option<ProcessNames>,
     may_begin: bool,
-    has_reported_kill: bool,
     is_over: bool,
 }
 
@@ -142,21 +147,36 @@ impl CommandRun {
     ) -> io::Result<Self> {
         let RunSettings { kind, stop_signal, deadlines, setup } = settings;
         prctl::set_child_subreaper(kind != CommandKind::Hook)?;
-        let on_orphaned = if kind.dies_with_holder() {
-            Signal::SIGKILL
-        } else {
-            stop_signal.and_then(SignalNumber::named).unwrap_or(Signal::SIGTERM)
+        let on_orphaned = match kind {
+            CommandKind::Job
+            | CommandKind::Leader
+            | CommandKind::Registered
+            | CommandKind::HealthCheck => Some(Signal::SIGKILL),
+            // These hold no lock and no registration, so they get the time to stop.
+            CommandKind::Hook => Some(Signal::SIGTERM),
+            CommandKind::Restartable => None,
         };
         let bystanders = descendants::present();
+        let session = getsid(None)?;
+        let mut command =
+            ChildLaunchSpec::spawn(setup, on_orphaned, stop_signal, words, configure)?;
+        let mut death_signal = None;
+        if on_orphaned.is_none() {
+            let signal = stop_signal.unwrap_or(Signal::SIGTERM.into());
+            let sender = DeathSignalSender::start(command.pid, signal);
+            death_signal = Some(sender.inspect_err(|_| _ = command.process.kill())?);
+        }
         Ok(Self {
-            command: ChildLaunchSpec::spawn(setup, on_orphaned, words, configure)?,
             kind,
-            policy: StopPolicy::new(kind, stop_signal, deadlines),
+            policy: StopPolicy::new(kind, stop_signal, deadlines, command.pid, session),
             bystanders,
             exit: None,
+            death_signal,
+            seen: BTreeSet::from([command.pid]),
+            killed: Some(ProcessNames::default()),
             may_begin: false,
-            has_reported_kill: false,
             is_over: false,
+            command,
         })
     }
 
@@ -179,17 +199,30 @@ impl CommandRun {
         self.policy.is_late()
     }
 
+    /// Whether a signal from the process `sender` is only the run's own reaction to being stopped.
+    /// Apache, for example, sends TERM to its process group, which on a terminal includes
+    /// `distdbctl`.
+    pub(super) fn is_echo_of_stop(&self, sender: i32) -> bool {
+        let sender = Pid::from_raw(sender);
+        let runs = || ProcessTree::read(&self.bystanders).pids().any(|pid| pid == sender);
+        self.policy.is_ending() && (self.seen.contains(&sender) || runs())
+    }
+
     /// Applies an instruction. Most take effect only at the next [`Self::advance`].
     pub(crate) fn instruct(&mut self, instruction: RunInstruction) {
         let now = BootClockInstant::now();
         match instruction {
             RunInstruction::Until(deadlines) => self.policy.on_lease_deadlines(deadlines),
-            RunInstruction::Signal(signal) => self.signal_command(signal),
-            RunInstruction::UserStop(request) => self.policy.on_user_stop(now, request),
+            // Once the command has been reaped, its pid may belong to another process.
+            RunInstruction::Signal(_) if self.exit.is_some() => {}
+            RunInstruction::Signal(signal) => signal.send(self.command.pid, false),
+            RunInstruction::UserStop(request) if self.is_echo_of_stop(request.sender) => {}
+            RunInstruction::UserStop(request) => {
+                self.prepare_stop_of_hook(true);
+                self.policy.on_user_stop(now, request);
+            }
             RunInstruction::StopBy(kill_at) => {
-                if self.kind == CommandKind::Hook {
-                    self.adopt_only_new_orphans();
-                }
+                self.prepare_stop_of_hook(false);
                 self.policy.begin_stop(now, Some(kill_at));
             }
             RunInstruction::CommandEndSeen => self.policy.on_command_end_seen(),
@@ -216,6 +249,10 @@ impl CommandRun {
             match (wake_at, self.exit) {
                 (None, Some(exit)) => {
                     self.is_over = true;
+                    let killed = self.killed.take().and_then(|names| names.describe());
+                    if let Some((reason, names)) = self.policy.kill_reason().zip(killed) {
+                        notify(StopNotice::Killed(reason), names);
+                    }
                     return RunProgress::Over(exit);
                 }
                 (Some(_), Some(_)) if has_reaped || !had_ended => {}
@@ -225,20 +262,26 @@ impl CommandRun {
         }
     }
 
-    /// Kills the command and all its descendants, and waits until they are gone.
+    /// Kills the command and all its descendants, and waits a short time until they are gone.
     pub(super) fn kill(&self) {
-        self.signal_command(ForwardedSignal::to_group(Signal::SIGKILL));
+        self.kill_command();
         descendants::kill_except(&self.bystanders);
     }
 
     /// Prepares to stop a hook, such as the reload command of `render`, together with its children.
-    /// Daemons that the hook has already detached must keep running.
-    fn adopt_only_new_orphans(&mut self) {
-        // If this process is PID 1, it has already adopted the detached daemons. Add them to
-        // `bystanders`, which are never killed.
-        let run = descendants::except(&self.bystanders).into_iter();
-        let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
-        self.bystanders.extend(orphans.map(|process| process.pid));
+    /// Daemons that the hook has already detached must keep running. With `spares_sessions`, so do
+    /// its children in another session, such as a server that it has just started.
+    fn prepare_stop_of_hook(&mut self, spares_sessions: bool) {
+        if self.kind != CommandKind::Hook || self.policy.is_ending() {
+            return;
+        }
+        for process in ProcessTree::read(&self.bystanders).processes() {
+            // If this process is PID 1, it has already adopted the detached daemons.
+            let is_detached = process.parent.is_none() && process.pid != self.command.pid;
+            if is_detached || spares_sessions && self.policy.is_daemon(process) {
+                self.bystanders.push(process.pid);
+            }
+        }
         // Adopt the hook's children if they are orphaned from now on, so that they can be stopped.
         let _ = prctl::set_child_subreaper(true);
     }
@@ -250,31 +293,24 @@ impl CommandRun {
         notify: &mut impl FnMut(StopNotice, String),
     ) -> Option<BootClockInstant> {
         loop {
-            let mut leftovers = Vec::new();
-            if self.exit.is_some() {
-                leftovers = descendants::except(&self.bystanders);
-                if leftovers.is_empty() {
-                    return None;
-                }
+            if self.exit.is_some() && !tree::has_children() {
+                return None;
             }
             let now = BootClockInstant::now();
-            match self.policy.next_step(now, &leftovers) {
-                StopStep::SignalCommand(signal) => {
-                    let recipients = signal.send_to_stop(self.command.pid);
-                    self.policy.on_signalled(signal, &recipients);
-                }
-                StopStep::Terminate(pids) => {
-                    forward::signal_each(&pids, Signal::SIGTERM.into(), true);
-                }
+            let facts = self.policy.needed_facts(now);
+            let tree = self.list(facts);
+            if self.exit.is_some() && tree.is_empty() {
+                return None;
+            }
+            match self.policy.next_step(now, tree.processes()) {
+                StopStep::SignalCommand(signal) => self.send_stop_signal(signal),
+                StopStep::SignalDescendants(deliveries) => self.deliver(&deliveries, &tree),
                 StopStep::Notify(notice) => self.report(notice, notify),
-                StopStep::Kill(reason) => {
-                    // Tell the user once which processes are killed. Skip that if the lease is
-                    // expiring: the kill is urgent then, and looking up the names would delay it.
-                    if reason != KillReason::LeaseDeadline && !self.has_reported_kill {
-                        self.has_reported_kill = true;
-                        self.report(StopNotice::Killed(reason), notify);
-                    }
-                    return self.kill_at_deadline();
+                StopStep::Kill(until) => {
+                    self.kill_command();
+                    let kill = SignalNumber::from(Signal::SIGKILL);
+                    self.deliver(&tree.pids().map(|pid| (pid, kill)).collect(), &tree);
+                    return Some(until);
                 }
                 StopStep::Leave => return None,
                 StopStep::Wait(until) => return Some(until),
@@ -282,34 +318,84 @@ impl CommandRun {
         }
     }
 
-    /// Sends SIGKILL to the command and its descendants. Returns when to try again if the command
-    /// has not ended yet, for example because it runs under sudo and can't be signalled. Returns
-    /// `None` once it has ended, even if some descendants survive.
-    fn kill_at_deadline(&self) -> Option<BootClockInstant> {
-        if self.exit.is_some() {
-            self.kill();
-            return None;
+    fn list(&mut self, facts: NeededFacts) -> ProcessTree {
+        let tree = match facts {
+            NeededFacts::Nothing => ProcessTree::default(),
+            NeededFacts::Processes => ProcessTree::read(&self.bystanders),
+            NeededFacts::ShellsAndPipes => {
+                ProcessTree::read(&self.bystanders).with_shells_and_pipes()
+            }
+        };
+        if self.policy.is_ending() {
+            self.seen.extend(tree.pids());
         }
-        self.signal_command(ForwardedSignal::to_group(Signal::SIGKILL));
-        let run = descendants::except(&self.bystanders);
-        let pids: Vec<_> = run.iter().map(|process| process.pid).collect();
-        forward::signal_each(&pids, Signal::SIGKILL.into(), false);
-        Some(BootClockInstant::now() + KILL_PAUSE)
+        tree
     }
 
-    fn signal_command(&self, signal: ForwardedSignal) {
-        // Once the command has been reaped, its pid may belong to another process.
-        if self.exit.is_none() {
-            signal.send(self.command.pid);
+    /// Sends the signal with which a stop begins. The command has not been reaped yet.
+    fn send_stop_signal(&mut self, signal: ForwardedSignal) {
+        let command = self.command.pid;
+        if signal.reach != SignalReach::ThroughShells || !tree::may_be_shell(command) {
+            // Note the processes while they still run, for `is_echo_of_stop`.
+            self.list(NeededFacts::Processes);
+            return signal.send(command, true);
+        }
+        // Pause the shell while its children are listed. A child that it started afterwards would
+        // miss the signal, and delay the trap.
+        SignalNumber::from(Signal::SIGSTOP).send_to(command);
+        let tree = self.list(NeededFacts::ShellsAndPipes);
+        let now = BootClockInstant::now();
+        let deliveries = self.policy.recipients(now, signal.signal, tree.processes());
+        self.deliver(&deliveries, &tree);
+    }
+
+    /// Sends signals to processes of `tree`, and notes which of them count as killed.
+    fn deliver(&mut self, deliveries: &Deliveries, tree: &ProcessTree) {
+        let mut reached = Vec::new();
+        for (pid, signal) in deliveries {
+            if signal.send_to(*pid) {
+                reached.push(*pid);
+            } else if *signal == Signal::SIGKILL && getpgid(Some(*pid)).is_ok() {
+                self.killed = None;
+            }
+        }
+        // A stopped process can't act on its signal until it is resumed.
+        for (pid, _) in deliveries.iter().filter(|(_, signal)| *signal != Signal::SIGKILL) {
+            SignalNumber::from(Signal::SIGCONT).send_to(*pid);
+        }
+        if let Some(killed) = self.killed.as_mut().filter(|_| self.policy.kill_reason().is_some()) {
+            let mut names = tree.names().by_pid;
+            killed.by_pid.extend(reached.iter().filter_map(|pid| names.remove_entry(pid)));
         }
     }
 
-    /// Calls `notify` with `notice` and the names and pids of the command's remaining processes.
+    /// Kills the command, and its process group if it leads one. That needs no listing, so it also
+    /// reaches the processes that are being forked, and those that /proc hides.
+    fn kill_command(&self) {
+        let command = self.command.pid;
+        // The pid of a reaped command is not reused as long as a child of ours is in its group.
+        if tree::has_child_in_group(command) {
+            SignalNumber::from(Signal::SIGKILL).send_to_group(command);
+        } else if self.exit.is_none() {
+            SignalNumber::from(Signal::SIGKILL).send_to(command);
+        }
+    }
+
+    /// Calls `notify` with `notice` and the names and pids of the processes that the run waits for.
     /// Does nothing if they have all ended meanwhile.
-    fn report(&self, notice: StopNotice, notify: &mut impl FnMut(StopNotice, String)) {
-        if let Some(names) = descendants::describe(&self.bystanders) {
-            notify(notice, names);
+    fn report(&mut self, notice: StopNotice, notify: &mut impl FnMut(StopNotice, String)) {
+        let tree = ProcessTree::read(&self.bystanders);
+        let mut names = tree.names();
+        if notice == StopNotice::SlowJob {
+            for daemon in tree.processes().iter().filter(|process| self.policy.is_daemon(process)) {
+                names.by_pid.remove(&daemon.pid);
+            }
         }
+        let Some(names) = names.describe() else { return };
+        if notice == StopNotice::Survivors {
+            self.killed = None;
+        }
+        notify(notice, names);
     }
 
     /// Reaps all child processes that have ended. If the user's command is among them, records its
@@ -319,9 +405,9 @@ impl CommandRun {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             has_reaped = true;
             if pid.as_raw_pid() == self.command.pid.as_raw() && self.exit.is_none() {
-                let exit = CliExitCode::of_child(ExitStatus::from_raw(status.as_raw()));
-                self.exit = Some(exit);
-                self.policy.on_command_ended(BootClockInstant::now(), exit == CliExitCode::DONE);
+                self.exit = Some(CliExitCode::of_child(ExitStatus::from_raw(status.as_raw())));
+                self.death_signal = None;
+                self.policy.on_command_ended(BootClockInstant::now());
             }
         }
         has_reaped

@@ -28,15 +28,17 @@ impl SignalNumber {
         self.named().is_some_and(|signal| signals.contains(&signal))
     }
 
-    /// Sends the signal to `process`. Errors are ignored: the process may have ended, or may belong
-    /// to another user.
-    pub(super) fn send_to(self, process: Pid) {
-        if let Some((signal, process)) = self.for_rustix(process) {
-            let _ = kill_process(process, signal);
-        }
+    pub(super) fn as_raw(self) -> i32 {
+        self.0
     }
 
-    /// Sends the signal to a process group. Errors are ignored, as in [`Self::send_to`].
+    /// Sends the signal to `process`. Returns `false` if that has ended, or belongs to another user.
+    pub(super) fn send_to(self, process: Pid) -> bool {
+        self.for_rustix(process).is_some_and(|(signal, pid)| kill_process(pid, signal).is_ok())
+    }
+
+    /// Sends the signal to a process group. Errors are ignored: its processes may have ended, or
+    /// may belong to another user.
     pub(super) fn send_to_group(self, group: Pid) {
         if let Some((signal, group)) = self.for_rustix(group) {
             let _ = kill_process_group(group, signal);

@@ -127,6 +127,8 @@ pub(crate) struct ReceivedSignal {
     pub(crate) signal: SignalNumber,
     /// Whether the signal came from the terminal, as for Ctrl-C or a hangup, rather than a process.
     pub(crate) is_from_terminal: bool,
+    /// The pid of the process that has sent the signal, or 0.
+    pub(crate) sender: i32,
     /// Whether the signal terminates this process.
     pub(crate) is_ending: bool,
 }
@@ -182,7 +184,9 @@ impl UnixSignalReader {
             if let Some(ending) = ending {
                 seen.record_ending(ending, is_from_terminal);
             }
-            return Some(ReceivedSignal { signal, is_from_terminal, is_ending: ending.is_some() });
+            let sender = i32::try_from(info.ssi_pid).unwrap_or(0);
+            let is_ending = ending.is_some();
+            return Some(ReceivedSignal { signal, is_from_terminal, sender, is_ending });
         }
     }
 
@@ -191,6 +195,11 @@ impl UnixSignalReader {
     pub(crate) fn ending(&self) -> Option<Signal> {
         while self.next().is_some() {}
         self.seen().ending.first().copied()
+    }
+
+    /// Whether the terminating `signal` has ever arrived. Other pending signals are discarded.
+    pub(crate) fn has_received(&self, signal: Signal) -> bool {
+        self.ending().is_some() && self.seen().ending.contains(&signal)
     }
 
     /// Makes SIGHUP mean "reload" from now on. The signal then neither terminates distdbctl nor

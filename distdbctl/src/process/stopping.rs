@@ -3,22 +3,26 @@
 //!
 //! A *run* is the command with all its descendants. A *stop* begins when `distdbctl` gets a signal
 //! that asks it to end, when `exec` restarts its command, when a hook times out, or when a lease
-//! can't be renewed. A *leftover* is a process that outlives the command.
+//! can't be renewed. A *leftover* is a process that outlives the command. A *daemon* is a process
+//! that has left the command's session.
 //!
 //! # Rules
 //!
-//! 1. **A stop begins with one signal.** A signal from the user is forwarded; any other stop sends
-//!    TERM to the command's process group, unless the user has sent TERM. With `--stop-signal`,
-//!    that signal goes to the command alone instead. A terminal's signals are never translated.
+//! 1. **A stop begins with one signal:** the user's, or else TERM. It goes to the command. A shell
+//!    runs its trap only after its foreground child has ended, so each shell that gets the signal
+//!    has it sent to its children, too. With `--stop-signal`, that signal goes to the command alone
+//!    instead. A terminal's signals are never translated.
 //! 2. **A stop travels downwards.** Once the command has ended, each orphan that has not had TERM
-//!    gets it. So a master process can stop its own workers, even if it runs inside a script. If a
-//!    job has succeeded although it got INT or QUIT, its orphans first get the time of rule 4.
-//! 3. **A run ends with its last process.** In a stop, KILL comes only at a deadline: that of the
+//!    gets it, as in rule 1. So a master process can stop its own workers.
+//! 3. **A pipe's reader is spared** until its writers in the run have been gone for 2 s, so a logger
+//!    outlives the cleanup that it logs. If only orphans still write, they get TERM at once.
+//! 4. **A run ends with its last process.** In a stop, KILL comes only at a deadline: that of the
 //!    lease, of `--kill-after` or of `--command-timeout`. Without one, it comes a minute after the
-//!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too.
-//! 4. **If the command ends without a stop,** [`CommandKind`] says how long the leftovers may run.
-//!    Then all get TERM, and KILL a second later. A stop that begins meanwhile takes over.
-//! 5. **Nobody waits in silence.** A slow stop is reported, with the processes that it waits for.
+//!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too. A
+//!    process that survives KILL is waited for.
+//! 5. **If the command ends without a stop,** [`LeftoverRule`] says what happens to the leftovers. A
+//!    stop that begins meanwhile takes over.
+//! 6. **Nobody waits in silence.** A slow end is reported, with the processes that it waits for.
 //!
 //! # Properties
 //!
@@ -26,21 +30,27 @@
 //! with real ones.
 //!
 //! - No process gets TERM twice, unless the user sends it twice.
-//! - No process is killed earlier than rules 3 and 4 say.
-//! - A run that does not end by itself is killed at the time that these rules say.
-//! - An orphan that outlives the command long enough gets TERM before it is killed.
+//! - No process gets a signal while its parent runs, unless that parent is a shell that has had one.
+//! - A shell's trap runs, unless a process that has had the signal ignores it.
+//! - A job that nobody stops gets no signal, and lasts until only daemons are left.
+//! - No process is killed earlier than rules 4 and 5 say, and none later.
+//! - A run that is being ended lasts as long as any of its processes.
 //!
 //! # Not done
 //!
-//! - A process that is forked between the listing of the group and the signal to it counts as not
-//!   having had TERM. If it survives that signal and is orphaned, it gets a second TERM.
-//! - TERM that another process has sent, such as systemd or a launcher, is not known here.
+//! - A child that a nested shell forks between the listing and the signal does not get the signal
+//!   until it is an orphan. Only the command itself is paused for the listing.
+//! - TERM that another process has sent, such as systemd or a launcher, is not known here. So the
+//!   child of a shell whose trap forwards TERM gets it twice, unless `--stop-signal` is given.
 
+#[cfg(test)]
+mod model;
 pub(crate) mod notices;
+pub(super) mod recipients;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -50,12 +60,9 @@ use serde::{Deserialize, Serialize};
 use crate::process::boottime::BootClockInstant;
 use crate::process::forward::ForwardedSignal;
 use crate::process::signal_number::SignalNumber;
+use crate::process::stopping::recipients::{Deliveries, PIPE_DRAIN_TIME, Process, Recipients};
 
-/// How long the processes that a job leaves behind get to finish their work, as gzip does in
-/// `tee >(gzip >dump.gz)`.
-const JOB_LEFTOVER_TIME: Duration = Duration::from_secs(2);
-
-/// The time between TERM and KILL for the leftovers of a command that has ended by itself.
+/// The time between TERM and KILL under [`LeftoverRule::End`].
 pub(super) const LEFTOVER_KILL_AFTER: Duration = Duration::from_secs(1);
 
 /// In a stop without a deadline, the time between the command's end and KILL for its leftovers.
@@ -67,11 +74,17 @@ pub(super) const SLOW_COMMAND_AFTER: Duration = Duration::from_secs(10);
 /// In a stop, how long after the command's end the user is notified of processes that still run.
 const SLOW_LEFTOVERS_AFTER: Duration = Duration::from_secs(1);
 
-/// The bounds of the pause between two scans for orphans during a stop. Scanning is needed because
-/// the kernel doesn't announce a new orphan. The pause grows over time, because each scan reads all
-/// of /proc.
-const ORPHAN_SCAN_PAUSE_MIN: Duration = Duration::from_millis(20);
-const ORPHAN_SCAN_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long after the end of a job's command the user is notified that the job's work goes on.
+const SLOW_JOB_AFTER: Duration = Duration::from_secs(2);
+
+/// A process that still runs this long after KILL belongs to another user, or waits for a disk.
+pub(super) const SURVIVORS_AFTER: Duration = Duration::from_secs(2);
+
+/// The bounds of the pause between two listings of a run that is ending. The kernel announces
+/// neither a new orphan, nor a new session, nor a closed pipe. The pause grows over time, because
+/// each listing reads all of /proc.
+const SCAN_PAUSE_MIN: Duration = Duration::from_millis(10);
+const SCAN_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// What a user's command is run for. This decides what happens to processes that it leaves behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,21 +104,25 @@ pub(crate) enum CommandKind {
 }
 
 impl CommandKind {
-    /// How long the leftovers of a command that ends by itself may run before they get TERM.
-    /// `None` if they may stay, as a server that a hook has started does.
-    pub(super) fn leftover_time(self) -> Option<Duration> {
+    fn leftover_rule(self) -> LeftoverRule {
         match self {
-            Self::Job => Some(JOB_LEFTOVER_TIME),
-            Self::Leader | Self::Registered | Self::HealthCheck => Some(Duration::ZERO),
-            Self::Restartable | Self::Hook => None,
+            Self::Job => LeftoverRule::AwaitSession,
+            Self::Leader | Self::Registered | Self::HealthCheck => LeftoverRule::End,
+            Self::Restartable | Self::Hook => LeftoverRule::Leave,
         }
     }
+}
 
-    /// Whether the run is killed at once if `distdbctl` or its guard dies. The other kinds hold no
-    /// lock and no registration, so the command only gets its stop signal.
-    pub(super) fn dies_with_holder(self) -> bool {
-        self.leftover_time().is_some()
-    }
+/// What happens to the leftovers of a command that has ended by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LeftoverRule {
+    /// They are part of the work, like gzip in `tee >(gzip >dump.gz)`, and are waited for without a
+    /// limit. Daemons keep running.
+    AwaitSession,
+    /// They get TERM as in rules 2 and 3, and KILL a second later.
+    End,
+    /// They keep running, like a server that a hook has started.
+    Leave,
 }
 
 /// The times at which a command is stopped unless its lease is renewed.
@@ -131,29 +148,31 @@ impl KillDeadlines {
 pub(crate) struct UserStopRequest {
     pub(super) signal: SignalNumber,
     pub(super) is_from_terminal: bool,
+    /// The pid of the process that has sent the signal, or 0.
+    pub(super) sender: i32,
     /// The signal to forward; `None` if the terminal has already sent it to the command.
     pub(super) forward: Option<ForwardedSignal>,
 }
 
-/// A process that has outlived the command.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Leftover {
-    pub(super) pid: Pid,
-    /// Whether the process's parent has ended, so that the command's parent has adopted it.
-    pub(super) is_orphan: bool,
-    /// Whether the process descends from a nested `distdbctl`, which forwards signals to it.
-    pub(super) is_nested: bool,
+/// What [`StopPolicy::next_step`] needs to know about the processes of the run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NeededFacts {
+    Nothing,
+    Processes,
+    /// Also which processes are shells, and which pipes connect them. That takes longer to read.
+    ShellsAndPipes,
 }
 
 /// What the command's parent is to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StopStep {
-    /// Send this signal to the command, and pass the recipients to [`StopPolicy::on_signalled`].
+    /// Send this signal to the command. If it is for a shell's children too,
+    /// [`StopPolicy::recipients`] names them.
     SignalCommand(ForwardedSignal),
-    /// Send TERM to these leftovers.
-    Terminate(Vec<Pid>),
-    /// Kill all processes of the run.
-    Kill(KillReason),
+    /// Send these signals to descendants of the command.
+    SignalDescendants(Deliveries),
+    /// Kill all processes of the run, and wait as in [`Self::Wait`].
+    Kill(BootClockInstant),
     /// Print this notice for the user.
     Notify(StopNotice),
     /// End the run, and leave the leftovers running.
@@ -171,8 +190,8 @@ pub(crate) enum KillReason {
     /// A stop without a deadline has waited for [`ORPHAN_WAIT_MAX`].
     OrphanWaitOver,
     SecondInterrupt,
-    /// The command has ended by itself, and its leftovers have not ended on TERM.
-    LeftoverTimeOver,
+    /// The command has ended by itself, and its leftovers may not stay.
+    Leftovers,
 }
 
 /// Something about the end of a run that the user should know.
@@ -180,13 +199,14 @@ pub(crate) enum KillReason {
 pub(crate) enum StopNotice {
     /// The command still runs [`SLOW_COMMAND_AFTER`] after a stop began. `is_quit` says that the
     /// user has sent QUIT, which some programs take as a request for a thread dump.
-    SlowCommand {
-        is_quit: bool,
-    },
+    SlowCommand { is_quit: bool },
     /// The command has ended, and the stop waits for its leftovers.
     SlowLeftovers,
-    /// The command has ended by itself, and its leftovers are about to get TERM.
-    TerminatingLeftovers,
+    /// A job's command has ended by itself, and processes in its session still run.
+    SlowJob,
+    /// Processes have survived KILL.
+    Survivors,
+    /// The run is over, and `distdbctl` has killed processes of it.
     Killed(KillReason),
 }
 
@@ -196,23 +216,27 @@ pub(crate) enum StopNotice {
 pub(super) struct StopPolicy {
     kind: CommandKind,
     stop_signal: Option<SignalNumber>,
+    /// The session in which the command has started, and the one that it may have created itself.
+    sessions: [Pid; 2],
     lease: KillDeadlines,
     /// Whether a stop has begun because the lease was not renewed in time. A later renewal does not
     /// undo that.
     is_late: bool,
     command_ended_at: Option<BootClockInstant>,
-    has_command_succeeded: bool,
     stop: Option<Stop>,
-    had_term: BTreeSet<Pid>,
-    /// How long leftover processes may run before they get TERM; see
-    /// [`CommandKind::leftover_time`].
-    leftover_time: Option<Duration>,
+    recipients: Recipients,
+    leftover_rule: LeftoverRule,
     leftovers: LeftoverPhase,
+    /// When the run first got KILL, and why.
+    killed: Option<(BootClockInstant, KillReason)>,
+    /// The notices about processes that outlive the command or KILL. Each is given only once.
+    notified: Vec<StopNotice>,
 }
 
 /// The state of an attempt to stop the command and its descendants.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Stop {
+    began_at: BootClockInstant,
     /// The signals that have yet to be sent to the command.
     unsent: VecDeque<ForwardedSignal>,
     /// Whether the signal of [`StopPolicy::own_stop_signal`] has been queued, and for whom.
@@ -222,13 +246,24 @@ struct Stop {
     has_second_interrupt: bool,
     /// When to report that the command still runs, and whether the user has sent QUIT.
     slow_command_notice: Option<(BootClockInstant, bool)>,
-    has_reported_leftovers: bool,
+}
+
+impl Stop {
+    fn new(now: BootClockInstant, is_quit: bool) -> Self {
+        Self {
+            began_at: now,
+            unsent: VecDeque::new(),
+            own_signal: OwnSignal::Unsent,
+            kill_at: None,
+            has_second_interrupt: false,
+            slow_command_notice: Some((now + SLOW_COMMAND_AFTER, is_quit)),
+        }
+    }
 }
 
 /// Whether the signal that `distdbctl` uses to stop the command has been queued.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OwnSignal {
-    #[default]
     Unsent,
     /// `distdbctl` has sent the signal on its own initiative. The user's first request for the same
     /// signal is then not forwarded.
@@ -243,15 +278,18 @@ enum LeftoverPhase {
     /// signal that ended it, which begins a stop instead.
     Unconfirmed,
     Confirmed,
-    Announced,
-    TerminatedAt(BootClockInstant),
+    /// The leftovers are being ended, and get KILL at this time.
+    EndingBy(BootClockInstant),
 }
 
 impl StopPolicy {
+    /// `command` is the command's pid, and `session` the session in which it has started.
     pub(super) fn new(
         kind: CommandKind,
         stop_signal: Option<SignalNumber>,
         lease: KillDeadlines,
+        command: Pid,
+        session: Pid,
     ) -> Self {
         // No signal is forwarded to a health check, so it is known to have ended by itself.
         let is_check = kind == CommandKind::HealthCheck;
@@ -260,15 +298,37 @@ impl StopPolicy {
         Self {
             kind,
             stop_signal,
+            sessions: [session, command],
             lease,
             is_late: false,
             command_ended_at: None,
-            has_command_succeeded: false,
             stop: None,
-            had_term: BTreeSet::new(),
-            leftover_time: kind.leftover_time(),
+            recipients: Recipients::new(command),
+            leftover_rule: kind.leftover_rule(),
             leftovers,
+            killed: None,
+            notified: Vec::new(),
         }
+    }
+
+    /// Whether a stop has begun, or the leftovers of a command that has ended are being ended.
+    pub(super) fn is_ending(&self) -> bool {
+        let ends_leftovers = self.leftover_rule == LeftoverRule::End
+            && self.leftovers != LeftoverPhase::Unconfirmed
+            && self.command_ended_at.is_some();
+        self.stop.is_some() || ends_leftovers
+    }
+
+    /// Returns why the signals that are sent now count as killing; `None` if they only ask for a
+    /// stop.
+    pub(super) fn kill_reason(&self) -> Option<KillReason> {
+        let ends_leftovers = self.is_ending() && self.stop.is_none();
+        self.killed.map(|(_, reason)| reason).or(ends_leftovers.then_some(KillReason::Leftovers))
+    }
+
+    /// Whether the process has left the command's session.
+    pub(super) fn is_daemon(&self, process: &Process) -> bool {
+        process.session.is_some_and(|session| !self.sessions.contains(&session))
     }
 
     /// Whether the run was stopped because its lease was not renewed in time.
@@ -291,13 +351,13 @@ impl StopPolicy {
         let own = self.own_stop_signal();
         let is_translated = self.stop_signal.is_some() && !request.is_from_terminal;
         let forward = if is_translated { Some(own) } else { request.forward };
-        let stop = self.stop.get_or_insert_default();
+        let stop = self.stop.get_or_insert_with(|| Stop::new(now, is_quit));
         // While the command runs, Ctrl-C is the command's to interpret, as under flock(1).
         stop.has_second_interrupt |= is_interrupt && is_repeated && self.command_ended_at.is_some();
         // A job may be interactive, like psql, where Ctrl-C only cancels a query.
         let may_be_interactive = is_interrupt && self.kind == CommandKind::Job;
-        if !is_repeated && !may_be_interactive {
-            stop.slow_command_notice = Some((now + SLOW_COMMAND_AFTER, is_quit));
+        if !is_repeated && may_be_interactive {
+            stop.slow_command_notice = None;
         }
         if forward == Some(own) {
             let is_met = stop.own_signal == OwnSignal::SentUnasked;
@@ -312,8 +372,7 @@ impl StopPolicy {
     /// Begins a stop on distdbctl's own initiative. `kill_at` is its deadline for SIGKILL, if any.
     pub(super) fn begin_stop(&mut self, now: BootClockInstant, kill_at: Option<BootClockInstant>) {
         let own = self.own_stop_signal();
-        let slow_command_notice = Some((now + SLOW_COMMAND_AFTER, false));
-        let stop = self.stop.get_or_insert(Stop { slow_command_notice, ..Stop::default() });
+        let stop = self.stop.get_or_insert_with(|| Stop::new(now, false));
         stop.kill_at = stop.kill_at.into_iter().chain(kill_at).min();
         if stop.own_signal == OwnSignal::Unsent {
             stop.own_signal = OwnSignal::SentUnasked;
@@ -321,9 +380,8 @@ impl StopPolicy {
         }
     }
 
-    pub(super) fn on_command_ended(&mut self, now: BootClockInstant, has_succeeded: bool) {
+    pub(super) fn on_command_ended(&mut self, now: BootClockInstant) {
         self.command_ended_at.get_or_insert(now);
-        self.has_command_succeeded = has_succeeded;
     }
 
     /// Records that `distdbctl` has passed on all signals that may have ended the command.
@@ -335,45 +393,65 @@ impl StopPolicy {
 
     /// Makes leftover processes get TERM at once, because the command is to be started again.
     pub(super) fn forbid_leftovers(&mut self) {
-        self.leftover_time = Some(Duration::ZERO);
+        self.leftover_rule = LeftoverRule::End;
     }
 
-    /// Records which processes have received the signal of a [`StopStep::SignalCommand`].
-    pub(super) fn on_signalled(&mut self, signal: ForwardedSignal, recipients: &[Pid]) {
-        if signal.signal == Signal::SIGTERM {
-            self.had_term.extend(recipients);
-        }
+    /// Returns the processes of `run` that get the signal of a [`StopStep::SignalCommand`] now.
+    pub(super) fn recipients(
+        &mut self,
+        now: BootClockInstant,
+        signal: SignalNumber,
+        run: &[Process],
+    ) -> Deliveries {
+        self.recipients.of_stop_signal(now, signal, run)
     }
 
-    /// Returns the next step, and assumes that the caller takes it. `leftovers` are the processes
-    /// that still run after the command's end; before that end, they are not looked at.
-    pub(super) fn next_step(&mut self, now: BootClockInstant, leftovers: &[Leftover]) -> StopStep {
+    /// Says what the caller must find out for [`Self::next_step`] at the time `now`.
+    pub(super) fn needed_facts(&mut self, now: BootClockInstant) -> NeededFacts {
         if now >= self.lease.term_at.min(self.lease.kill_at) && !self.is_late {
             self.is_late = true;
             self.begin_stop(now, None);
         }
+        let has_ended = self.command_ended_at.is_some();
+        if now >= self.next_kill(now).0 {
+            NeededFacts::Processes
+        } else if self.recipients.spares_any() || has_ended && self.is_ending() {
+            NeededFacts::ShellsAndPipes
+        } else if has_ended {
+            NeededFacts::Processes
+        } else {
+            NeededFacts::Nothing
+        }
+    }
+
+    /// Returns the next step, and assumes that the caller takes it. `run` has the facts that
+    /// [`Self::needed_facts`] has asked for at the same `now`. The run must not be over: if the
+    /// command has ended and `run` is empty, processes are left that the caller can't see.
+    pub(super) fn next_step(&mut self, now: BootClockInstant, run: &[Process]) -> StopStep {
         let (kill_at, reason) = self.next_kill(now);
         if now >= kill_at {
-            return StopStep::Kill(reason);
+            return self.kill(now, reason);
         }
         let wake_at = if self.is_late { kill_at } else { kill_at.min(self.lease.term_at) };
-        match (self.command_ended_at, self.stop.is_some()) {
+        let step = match (self.command_ended_at, self.stop.is_some()) {
             (None, false) => StopStep::Wait(wake_at),
-            (None, true) => self.stop_command(now, wake_at),
-            (Some(ended_at), true) => self.stop_orphans(now, ended_at, leftovers, wake_at),
-            (Some(ended_at), false) => self.end_leftovers(now, ended_at, leftovers, wake_at),
-        }
+            (None, true) => self.stop_command(now, run),
+            (Some(ended_at), true) => self.stop_orphans(now, ended_at, run),
+            (Some(ended_at), false) => self.handle_leftovers(now, ended_at, run),
+        };
+        if let StopStep::Wait(at) = step { StopStep::Wait(at.min(wake_at)) } else { step }
     }
 
     /// The signal with which `distdbctl` stops the command (rule 1).
     fn own_stop_signal(&self) -> ForwardedSignal {
-        let default = ForwardedSignal::to_group(Signal::SIGTERM);
+        let default = ForwardedSignal::through_shells(Signal::SIGTERM);
         self.stop_signal.map_or(default, ForwardedSignal::to_command)
     }
 
-    /// When the run is killed unless something changes, and why (rules 3 and 4).
+    /// When the run is killed unless something changes, and why (rules 4 and 5).
     fn next_kill(&self, now: BootClockInstant) -> (BootClockInstant, KillReason) {
         let earlier = match (&self.stop, self.leftovers) {
+            _ if self.killed.is_some() => self.killed,
             (Some(Stop { has_second_interrupt: true, .. }), _) => {
                 Some((now, KillReason::SecondInterrupt))
             }
@@ -382,100 +460,116 @@ impl StopPolicy {
             // lease's deadline. Whatever runs `register`, such as systemd or `exec --restart`, has
             // its own limit.
             (Some(_), _) if self.is_late || self.kind == CommandKind::Registered => None,
-            (Some(_), _) => {
-                self.command_ended_at.map(|at| (at + ORPHAN_WAIT_MAX, KillReason::OrphanWaitOver))
-            }
-            (None, LeftoverPhase::TerminatedAt(at)) => {
-                Some((at + LEFTOVER_KILL_AFTER, KillReason::LeftoverTimeOver))
-            }
+            // A job's leftovers may have run for hours when the stop begins.
+            (Some(stop), _) => self
+                .command_ended_at
+                .map(|at| (at.max(stop.began_at) + ORPHAN_WAIT_MAX, KillReason::OrphanWaitOver)),
+            (None, LeftoverPhase::EndingBy(at)) => Some((at, KillReason::Leftovers)),
             (None, _) => None,
         };
         let of_lease = (self.lease.kill_at, KillReason::LeaseDeadline);
         earlier.filter(|(at, _)| *at < self.lease.kill_at).unwrap_or(of_lease)
     }
 
-    /// Returns the next step of a stop while the command still runs (rules 1 and 5).
-    fn stop_command(&mut self, now: BootClockInstant, wake_at: BootClockInstant) -> StopStep {
+    /// Returns the next step of a run whose deadline has passed (rules 4 and 6).
+    fn kill(&mut self, now: BootClockInstant, reason: KillReason) -> StopStep {
+        let (killed_at, _) = *self.killed.get_or_insert((now, reason));
+        if now >= killed_at + SURVIVORS_AFTER {
+            // A health check protects nothing, and its result is awaited.
+            if self.kind == CommandKind::HealthCheck && self.command_ended_at.is_some() {
+                return StopStep::Leave;
+            }
+            if self.note_once(StopNotice::Survivors) {
+                return StopStep::Notify(StopNotice::Survivors);
+            }
+        }
+        StopStep::Kill(next_scan(now, killed_at))
+    }
+
+    /// Returns the next step of a stop while the command still runs (rules 1, 3 and 6).
+    fn stop_command(&mut self, now: BootClockInstant, run: &[Process]) -> StopStep {
         let stop = self.stop.as_mut().expect("a stop is under way");
         if let Some(signal) = stop.unsent.pop_front() {
             return StopStep::SignalCommand(signal);
         }
-        match stop.slow_command_notice {
-            Some((at, is_quit)) if at <= now => {
-                stop.slow_command_notice = None;
-                StopStep::Notify(StopNotice::SlowCommand { is_quit })
-            }
-            Some((at, _)) => StopStep::Wait(at.min(wake_at)),
-            None => StopStep::Wait(wake_at),
+        if let Some((_, is_quit)) = stop.slow_command_notice.take_if(|(at, _)| *at <= now) {
+            return StopStep::Notify(StopNotice::SlowCommand { is_quit });
         }
+        let wake_at = stop.slow_command_notice.map_or(self.lease.kill_at, |(at, _)| at);
+        if !self.recipients.spares_any() {
+            return StopStep::Wait(wake_at);
+        }
+        let scan_at = next_scan(now, stop.began_at);
+        self.signal_those_due(now, run).unwrap_or(StopStep::Wait(wake_at.min(scan_at)))
     }
 
-    /// Returns the next step of a stop after the command has ended (rules 2 and 5).
+    /// Returns the next step of a stop after the command has ended (rules 2, 3 and 6).
     fn stop_orphans(
         &mut self,
         now: BootClockInstant,
         ended_at: BootClockInstant,
-        leftovers: &[Leftover],
-        wake_at: BootClockInstant,
+        run: &[Process],
     ) -> StopStep {
-        let stop = self.stop.as_ref().expect("a stop is under way");
-        // A job may survive INT or QUIT and then succeed. Its orphans then get time to finish, so
-        // that its output is not cut off.
-        let has_completed = self.has_command_succeeded && stop.own_signal == OwnSignal::Unsent;
-        let delay = self.leftover_time.filter(|_| has_completed).unwrap_or_default();
-        let is_due = now >= ended_at + delay;
-        let orphans = leftovers.iter().filter(|leftover| leftover.is_orphan && is_due);
-        let without_term = self.take_those_without_term(orphans);
-        if !without_term.is_empty() {
-            return StopStep::Terminate(without_term);
+        let since = ended_at.max(self.stop.as_ref().expect("a stop is under way").began_at);
+        if let Some(step) = self.signal_those_due(now, run) {
+            return step;
         }
-        let stop = self.stop.as_mut().expect("a stop is under way");
-        stop.unsent.clear();
-        let waited = now - ended_at;
-        if waited >= SLOW_LEFTOVERS_AFTER && !stop.has_reported_leftovers {
-            stop.has_reported_leftovers = true;
+        if now >= since + SLOW_LEFTOVERS_AFTER && self.note_once(StopNotice::SlowLeftovers) {
             return StopStep::Notify(StopNotice::SlowLeftovers);
         }
-        let pause = (waited / 10).clamp(ORPHAN_SCAN_PAUSE_MIN, ORPHAN_SCAN_PAUSE_MAX);
-        StopStep::Wait(wake_at.min(now + pause))
+        StopStep::Wait(next_scan(now, since))
     }
 
-    /// Returns the next step after the command has ended by itself, without a stop (rule 4).
-    fn end_leftovers(
+    /// Returns the next step after the command has ended by itself, without a stop (rule 5).
+    fn handle_leftovers(
         &mut self,
         now: BootClockInstant,
         ended_at: BootClockInstant,
-        leftovers: &[Leftover],
-        wake_at: BootClockInstant,
+        run: &[Process],
     ) -> StopStep {
-        let term_at = self.leftover_time.map(|time| ended_at + time);
-        match (self.leftovers, term_at) {
-            (LeftoverPhase::Unconfirmed | LeftoverPhase::TerminatedAt(_), _) => {
-                StopStep::Wait(wake_at)
+        if self.leftovers == LeftoverPhase::Unconfirmed {
+            return StopStep::Wait(self.lease.kill_at);
+        }
+        let wait = StopStep::Wait(next_scan(now, ended_at));
+        match self.leftover_rule {
+            LeftoverRule::Leave => StopStep::Leave,
+            LeftoverRule::AwaitSession => {
+                if !run.is_empty() && run.iter().all(|process| self.is_daemon(process)) {
+                    StopStep::Leave
+                } else if now >= ended_at + SLOW_JOB_AFTER && self.note_once(StopNotice::SlowJob) {
+                    StopStep::Notify(StopNotice::SlowJob)
+                } else {
+                    wait
+                }
             }
-            (LeftoverPhase::Confirmed, None) => StopStep::Leave,
-            (LeftoverPhase::Confirmed, Some(term_at)) if now < term_at => {
-                StopStep::Wait(term_at.min(wake_at))
-            }
-            (LeftoverPhase::Confirmed, Some(_)) => {
-                self.leftovers = LeftoverPhase::Announced;
-                StopStep::Notify(StopNotice::TerminatingLeftovers)
-            }
-            (LeftoverPhase::Announced, _) => {
-                self.leftovers = LeftoverPhase::TerminatedAt(now);
-                let unnested = leftovers.iter().filter(|leftover| !leftover.is_nested);
-                StopStep::Terminate(self.take_those_without_term(unnested))
+            LeftoverRule::End => {
+                let step = self.signal_those_due(now, run);
+                if self.leftovers == LeftoverPhase::Confirmed {
+                    let drain =
+                        if self.recipients.spares_any() { PIPE_DRAIN_TIME } else { Duration::ZERO };
+                    self.leftovers = LeftoverPhase::EndingBy(now + drain + LEFTOVER_KILL_AFTER);
+                }
+                step.unwrap_or(wait)
             }
         }
     }
 
-    /// Returns the candidates that have not had TERM, and records that they get it now.
-    fn take_those_without_term<'a>(
-        &mut self,
-        candidates: impl Iterator<Item = &'a Leftover>,
-    ) -> Vec<Pid> {
-        let mut pids: Vec<_> = candidates.map(|leftover| leftover.pid).collect();
-        pids.retain(|pid| self.had_term.insert(*pid));
-        pids
+    fn signal_those_due(&mut self, now: BootClockInstant, run: &[Process]) -> Option<StopStep> {
+        let due = self.recipients.due(now, self.command_ended_at, run);
+        if due.is_empty() { None } else { Some(StopStep::SignalDescendants(due)) }
     }
+
+    /// Records that `notice` is given. Returns `false` if it was given before.
+    fn note_once(&mut self, notice: StopNotice) -> bool {
+        let is_new = !self.notified.contains(&notice);
+        if is_new {
+            self.notified.push(notice);
+        }
+        is_new
+    }
+}
+
+/// Returns when to list the processes again, in a wait that has lasted from `since` until `now`.
+fn next_scan(now: BootClockInstant, since: BootClockInstant) -> BootClockInstant {
+    now + ((now - since) / 10).clamp(SCAN_PAUSE_MIN, SCAN_PAUSE_MAX)
 }

@@ -322,8 +322,8 @@ pub(super) const ROWS: &[Row] = &[
         notes: &["0"],
     },
     Row {
-        name: "daemons end with the command, also below a foreign /proc",
-        among: &["lock"],
+        name: "daemons end with a leader's command, also below a foreign /proc",
+        among: &["elect"],
         terminal: TERMINAL,
         line: "$CONTAINER sh -c './w & read _ <gate; kill -HUP $!; wait; flock -n mutex true'
             say $?",

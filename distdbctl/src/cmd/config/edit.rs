@@ -14,6 +14,7 @@ use common::ops::failure::ErrorCode;
 use common::ops::keys::Put;
 use common::ops::reply::{self, Item, Written};
 use common::ops::request::Request;
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::process::child::{self, ChildCommandRunner};
@@ -55,8 +56,13 @@ pub(crate) fn edit(
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     let (mut folder, path) = write_temporary_file(&key, &old)
         .map_err(|error| unwritable(&std::env::temp_dir(), &error))?;
-    let exit =
-        ChildCommandRunner::new(&editor_command(&path), output.style())?.run_interactively()?;
+    let editor = editor_command(&path);
+    let runner = ChildCommandRunner::new(&editor, output.style())?;
+    let mut exit = runner.run_interactively()?;
+    // An editor that was stopped may exit with 0, and leave a draft. Ctrl-C is only a key to it.
+    if exit == CliExitCode::DONE && runner.signals.has_received(Signal::SIGTERM) {
+        exit = CliExitCode::of_signal(Signal::SIGTERM as i32);
+    }
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {
         output.note("the text is unchanged; nothing was stored");

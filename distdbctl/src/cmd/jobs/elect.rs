@@ -31,7 +31,7 @@ pub(crate) struct ElectArgs {
     pub(crate) observe: bool,
     #[command(flatten)]
     pub(crate) claim: LockClaimFlags,
-    /// Stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    /// Stop CMD with this signal, sent to CMD alone; default: TERM, also to a shell's children
     #[arg(long, value_name = "SIGNAL", requires = "command", value_parser = parse_stop_signal)]
     stop_signal: Option<SignalNumber>,
     /// The command to run; without one, the lock is held until stdin ends

@@ -6,7 +6,6 @@ mod updates;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
@@ -16,7 +15,7 @@ use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::process::child;
-use crate::process::helper::not_run;
+use crate::process::helper::{self, not_run};
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
@@ -39,11 +38,11 @@ pub(crate) struct ExecArgs {
     /// Restart the command when its variables change
     #[arg(long)]
     pub(crate) restart: bool,
-    /// With --restart: stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    /// With --restart: stop CMD with this signal, sent to CMD alone; default: TERM, also to a shell's children
     #[arg(long, value_name = "SIGNAL", requires = "restart", value_parser = parse_stop_signal)]
     stop_signal: Option<SignalNumber>,
     /// With --restart: the time between the stop signal and SIGKILL in a restart
-    #[arg(long, value_name = "DURATION", default_value = "10s", requires = "restart", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "90s", requires = "restart", value_parser = duration)]
     kill_after: Duration,
     /// With --restart: restart one at a time among all with this name, and stop at a failure
     #[arg(long, value_name = "NAME", requires = "restart", value_parser = name)]
@@ -93,7 +92,7 @@ pub(crate) fn exec(
     if !args.restart {
         drop(snapshot);
         globals.logins.give_up();
-        let error = Command::new(program).args(&args.command[1..]).envs(variables).exec();
+        let error = helper::replacement(&args.command).envs(variables).exec();
         return Err(not_run(program, &error));
     }
     let signals = UnixSignalReader::catch()?;

@@ -111,6 +111,8 @@ fn run_if_due(
     let ending = held.run(UserCommand::job(&once.command), output.style())?;
     if ending == ChildOutcome::Ended(CliExitCode::DONE) {
         write_fenced(held, name, period).map_err(|error| locking::unrecorded(&error))?;
+    } else if ending == ChildOutcome::Interrupted(CliExitCode::DONE) {
+        output.note(&format!("{} was interrupted, so this period is not done", once.name));
     }
     Ok(ending)
 }

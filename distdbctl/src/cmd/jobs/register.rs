@@ -65,7 +65,7 @@ pub(crate) struct RegisterArgs {
     /// On TERM, the time between removing the entry and stopping CMD
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration_or_zero)]
     pub(crate) drain: Duration,
-    /// Stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    /// Stop CMD with this signal, sent to CMD alone; default: TERM, also to a shell's children
     #[arg(long, value_name = "SIGNAL", value_parser = parse_stop_signal)]
     stop_signal: Option<SignalNumber>,
     /// The last part of the key; default: the node's name
@@ -136,11 +136,11 @@ pub(crate) fn register(
     // Unregister the service as soon as its command has ended, even if its descendants still run.
     let _ = sender.send(ServiceEvent::Ended);
     drop(checking);
-    let end = service.map(|mut service| service.wait_for_end(signals));
+    let end = service.and_then(|mut service| service.wait_for_end(signals));
     for thread in checker.into_iter().chain([keeper]) {
         thread.join().expect("the threads don't panic");
     }
-    end?.exit_without_lease()
+    end
 }
 
 /// Returns the instance name, which is the last part of the key, and the daemon's `hello` reply.

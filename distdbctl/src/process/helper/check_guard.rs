@@ -16,11 +16,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::prctl;
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, Signal, killpg};
 use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
-use crate::process::forward::ForwardedSignal;
 use crate::process::helper::guard::GuardProcessReport;
 use crate::process::helper::{CHECK_GUARD, ChildSetup, descendants, not_run};
 use crate::process::stopping::LEFTOVER_KILL_AFTER;
@@ -112,7 +111,7 @@ impl CheckGuard {
                 return Ok(Some(CliExitCode::of_child(status)));
             }
             if BootClockInstant::now() >= kill_at || waiting::has_ended(self.parent.as_fd()) {
-                ForwardedSignal::to_group(Signal::SIGKILL).send(pid_of(&check));
+                let _ = killpg(pid_of(&check), Signal::SIGKILL);
                 descendants::end(BootClockInstant::now());
                 return Ok(None);
             }

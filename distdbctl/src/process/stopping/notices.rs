@@ -35,11 +35,15 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
             effect_of_stop(kind)
         ),
         StopNotice::SlowLeftovers => format!("the command has ended; waiting for {processes}"),
-        StopNotice::TerminatingLeftovers if kind == CommandKind::Job => format!(
-            "warning: killed what the command left running: {processes}; let the command wait for \
-             unfinished work, and start a server through a service manager"
+        StopNotice::SlowJob => format!(
+            "the command has ended; waiting for {processes}; a daemon that should outlive the job \
+             needs setsid"
         ),
-        StopNotice::TerminatingLeftovers => format!(
+        StopNotice::Survivors => format!(
+            "SIGKILL has no effect on a process of another user, or one that waits for a disk; \
+             waiting for {processes}"
+        ),
+        StopNotice::Killed(KillReason::Leftovers) => format!(
             "warning: killed what the command left running: {processes}; keep a server in the \
              foreground, or start it through a service manager"
         ),
@@ -50,16 +54,13 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
             )
         }
         StopNotice::Killed(KillReason::OrphanWaitOver) => format!(
-            "warning: killed what still ran {}s after the command had ended: {processes}",
+            "warning: killed what still ran {}s after the command had been stopped: {processes}",
             ORPHAN_WAIT_MAX.as_secs()
         ),
         // Print nothing for these kills: either the user has asked for them, or another message
         // already reports their cause.
         StopNotice::Killed(
-            KillReason::LeaseDeadline
-            | KillReason::StopDeadline
-            | KillReason::SecondInterrupt
-            | KillReason::LeftoverTimeOver,
+            KillReason::LeaseDeadline | KillReason::StopDeadline | KillReason::SecondInterrupt,
         ) => return None,
     })
 }

@@ -42,6 +42,7 @@ pub(crate) struct HeldLease {
     client: CliNodeClient,
     pub(crate) id: LeaseId,
     keep_alive: KeepAlive,
+    is_left_to_expire: bool,
 }
 
 impl HeldLease {
@@ -49,7 +50,11 @@ impl HeldLease {
     pub(crate) fn begin(mut client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
         let deadline = client.deadline();
         let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
-        Ok(Self { client, id: lease, keep_alive })
+        Ok(Self::new(client, lease, keep_alive))
+    }
+
+    fn new(client: CliNodeClient, id: LeaseId, keep_alive: KeepAlive) -> Self {
+        Self { client, id, keep_alive, is_left_to_expire: false }
     }
 
     /// Grants a new lease with `ttl`, like [`Self::begin`], but keeps retrying through an outage.
@@ -90,7 +95,7 @@ impl HeldLease {
             // successful attempt, so a long attempt would use up much of it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
             let error = match request(&mut client, deadline) {
-                Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
+                Ok((lease, keep_alive)) => return Ok(Self::new(client, lease, keep_alive)),
                 // The leader was lost during the lease request, so its outcome is unknown. Report
                 // that simply as `no_leader`: if a lease was granted, it just expires unused.
                 Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
@@ -197,9 +202,22 @@ impl HeldLease {
         Ok(is_renewed)
     }
 
+    /// Makes [`Self::end`] and [`Self::abandon`] do nothing, because a process that ran under the
+    /// lease has survived SIGKILL. The next holder then begins as late as possible.
+    pub(super) fn leave_to_expire(&mut self) {
+        self.is_left_to_expire = true;
+    }
+
+    pub(crate) fn is_left_to_expire(&self) -> bool {
+        self.is_left_to_expire
+    }
+
     /// Releases a lock and revokes the lease. `claim` is the lock's name and fencing token, or
     /// `None` to revoke only the lease. If the requests time out, both end when the lease expires.
     pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
+        if self.is_left_to_expire {
+            return Ok(());
+        }
         // Release the lock and the lease over a new connection, because the reply to a keep-alive
         // may still be pending on the existing connection.
         let mut client = self.client.another();
@@ -224,6 +242,9 @@ impl HeldLease {
     /// Briefly tries to revoke a lease that is presumed lost, so that others need not wait if it
     /// still exists.
     pub(crate) fn abandon(self) {
+        if self.is_left_to_expire {
+            return;
+        }
         let deadline = Deadline::after(CONNECT_MAX);
         let _ = self.client.another().call_until::<Revoked>(&self.revoke(), deadline);
     }

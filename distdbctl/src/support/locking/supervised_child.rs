@@ -20,7 +20,7 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::StderrMessageStyle;
 
-const NOT_RENEWED: &str = "the lease could not be renewed in time; the command was terminated";
+const NOT_RENEWED: &str = "the lease could not be renewed in time";
 
 /// A command that may run only while a lease lasts.
 pub(crate) struct SupervisedChild {
@@ -32,14 +32,17 @@ pub(crate) struct SupervisedChild {
 /// How a command under a lease has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChildOutcome {
-    /// The command ended with this exit code while its lease was still valid.
+    /// The command ended by itself with this exit code while its lease was still valid.
     Ended(CliExitCode),
+    /// A signal asked for a stop before the command and its descendants had ended. The work is not
+    /// done, even if this exit code is 0: a trap that cleans up often exits with 0.
+    Interrupted(CliExitCode),
     /// The command was stopped because its lease ended or was not renewed in time. The string is
     /// the reason.
     Lost(String),
     /// The guard, a helper process that stops the command when its lease runs out, was killed. The
-    /// command was killed with it.
-    Unguarded,
+    /// command was killed with it, except for the processes that the string names.
+    Unguarded(Option<String>),
 }
 
 impl ChildOutcome {
@@ -47,9 +50,9 @@ impl ChildOutcome {
     /// the lock or queue item that was held.
     pub(crate) fn exit(self, name: &Key) -> Result<CliExitCode, CliError> {
         match self {
-            Self::Ended(exit) => Ok(exit),
+            Self::Ended(exit) | Self::Interrupted(exit) => Ok(exit),
             Self::Lost(why) => Err(held_lease::lost(name, &why)),
-            Self::Unguarded => Err(guarded::guard_was_killed()),
+            Self::Unguarded(survivors) => Err(guarded::guard_was_killed(survivors.as_deref())),
         }
     }
 }
@@ -76,7 +79,7 @@ impl SupervisedChild {
         Ok(Self { command, lease_end_reason: None })
     }
 
-    /// Renews the lease until the command and all its descendants have ended.
+    /// Renews the lease until the command's run has ended.
     pub(crate) fn supervise(
         mut self,
         held_lease: &mut HeldLease,
@@ -95,13 +98,27 @@ impl SupervisedChild {
                 self.sleep(&alarm, held_lease, signals);
                 continue;
             };
-            return Ok(match end {
-                RunEnd::Exited(exit) => ChildOutcome::Ended(exit),
-                RunEnd::Late => {
-                    ChildOutcome::Lost(self.lease_end_reason.unwrap_or(NOT_RENEWED.to_owned()))
-                }
-                RunEnd::Unguarded => ChildOutcome::Unguarded,
-            });
+            if self.command.survivors().is_some() {
+                held_lease.leave_to_expire();
+            }
+            return Ok(self.outcome(end));
+        }
+    }
+
+    fn outcome(self, end: RunEnd) -> ChildOutcome {
+        let survivors = self.command.survivors();
+        match end {
+            RunEnd::Exited(exit) if self.command.is_stop_requested() => {
+                ChildOutcome::Interrupted(exit)
+            }
+            RunEnd::Exited(exit) => ChildOutcome::Ended(exit),
+            RunEnd::Late => {
+                let cause = self.lease_end_reason.as_deref().unwrap_or(NOT_RENEWED);
+                let terminated = || "the command was terminated".to_owned();
+                let effect = survivors.map_or_else(terminated, guarded::still_running);
+                ChildOutcome::Lost(format!("{cause}; {effect}"))
+            }
+            RunEnd::Unguarded => ChildOutcome::Unguarded(survivors.map(str::to_owned)),
         }
     }
 

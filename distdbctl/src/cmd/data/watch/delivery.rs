@@ -116,14 +116,10 @@ impl<'a> WatchChangeConsumer<'a> {
         };
         Ok(match ended {
             Some((end, handled)) => {
-                let is_all = handled == delivered.events.len();
-                if !is_all {
-                    delivered.truncate(handled);
-                }
-                // Decide whether to save the progress in the `--cursor` file. Do so if all changes
-                // were handled. If only some were, do so unless they belong to the initial listing
-                // of keys. The file can't record a position within that listing.
-                let is_noted = is_all || handled > 0 && !self.is_indivisible;
+                delivered.truncate(handled);
+                // Save the progress in the `--cursor` file, unless the changes belong to the initial
+                // listing of keys. The file can't record a position within that listing.
+                let is_noted = handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
             }
@@ -134,14 +130,6 @@ impl<'a> WatchChangeConsumer<'a> {
             }
         })
     }
-}
-
-/// The decision to end the watch, after a run of the user's command.
-struct StopWatchDelivery {
-    end: ProcessTermination,
-    /// Whether the changes passed to the last run of the user's command count as done. If `false`,
-    /// a resumed watch delivers them again.
-    is_handled: bool,
 }
 
 /// Runs the user's command for the changes of one batch.
@@ -165,40 +153,26 @@ impl WatchCommandRunner<'_> {
             WatchExecGranularity::Latest => last_of_each_key(batch.events),
             WatchExecGranularity::Batch if batch.events.is_empty() => return Ok(None),
             WatchExecGranularity::Batch => {
-                let stop = self.run_for_all(&batch)?;
-                return Ok(stop.map(|stop| (stop.end, if stop.is_handled { all } else { 0 })));
+                return Ok(self.run_for_all(&batch)?.map(|end| (end, 0)));
             }
         };
-        let mut events = events.into_iter().enumerate().peekable();
-        while let Some((before, event)) = events.next() {
-            let revision = event.revision;
-            let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
-                continue;
-            };
-            // The watch is stopping, so work out how many changes of the batch are done. With
-            // `--deliver latest`, the index in `events` doesn't tell, because superseded changes
-            // were dropped. Instead, use `next`, the revision of the first change that is not done.
-            let next = if is_handled {
-                events.peek().map(|(_, next)| next.revision)
+        for (before, event) in events.into_iter().enumerate() {
+            let undone = event.revision;
+            let Some(end) = self.run_for(event)? else { continue };
+            let handled = if self.watch.deliver == WatchExecGranularity::Each {
+                before
             } else {
-                Some(revision)
-            };
-            let handled = match (self.watch.deliver, next) {
-                (_, None) => all,
-                (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
-                (_, Some(next)) => {
-                    // The batch is done up to its first change with a revision of `next` or higher.
-                    // A binary search won't do: the revisions of different replication modes are
-                    // unrelated, so the list may be unsorted.
-                    revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
-                }
+                // With `--deliver latest`, superseded changes were dropped, so the index is not
+                // that of the batch. A binary search won't do: the revisions of different
+                // replication modes are unrelated, so the list may be unsorted.
+                revisions.iter().position(|revision| *revision >= undone).unwrap_or(all)
             };
             return Ok(Some((end, handled)));
         }
         Ok(None)
     }
 
-    fn run_for(&self, event: WatchEvent) -> Result<Option<StopWatchDelivery>, CliError> {
+    fn run_for(&self, event: WatchEvent) -> Result<Option<ProcessTermination>, CliError> {
         let variables = [
             ("DISTDB_EVENT", event.kind.as_str().to_owned()),
             ("DISTDB_KEY", event.key.as_str().to_owned()),
@@ -208,7 +182,10 @@ impl WatchCommandRunner<'_> {
         self.run(&variables, &value)
     }
 
-    fn run_for_all(&self, batch: &WatchChangeBatch) -> Result<Option<StopWatchDelivery>, CliError> {
+    fn run_for_all(
+        &self,
+        batch: &WatchChangeBatch,
+    ) -> Result<Option<ProcessTermination>, CliError> {
         let variables = [
             ("DISTDB_COUNT", batch.events.len().to_string()),
             ("DISTDB_REVISION", batch.revision.to_string()),
@@ -222,12 +199,12 @@ impl WatchCommandRunner<'_> {
     }
 
     /// Runs the command, and applies `--on-error` if it fails. Returns `Some` if the watch must
-    /// stop.
+    /// stop; the changes of this run then don't count as handled.
     fn run(
         &self,
         variables: &[(&str, String)],
         input: &[u8],
-    ) -> Result<Option<StopWatchDelivery>, CliError> {
+    ) -> Result<Option<ProcessTermination>, CliError> {
         let mut pause = PAUSE_MIN;
         loop {
             let exit = self.runner.run(variables, input.to_vec())?;
@@ -239,7 +216,8 @@ impl WatchCommandRunner<'_> {
                 } else {
                     ProcessTermination::With(exit)
                 };
-                return Ok(Some(StopWatchDelivery { end, is_handled: is_done }));
+                // An interrupted command may exit with 0 from a trap, without having done its work.
+                return Ok(Some(end));
             }
             let code = exit.code();
             match self.watch.on_error {
@@ -251,10 +229,7 @@ impl WatchCommandRunner<'_> {
                     return Ok(None);
                 }
                 WatchCommandErrorPolicy::Stop => {
-                    return Ok(Some(StopWatchDelivery {
-                        end: ProcessTermination::With(exit),
-                        is_handled: false,
-                    }));
+                    return Ok(Some(ProcessTermination::With(exit)));
                 }
                 WatchCommandErrorPolicy::Skip => {
                     self.output.note(&format!("the command exited with {code}; skipped"));
@@ -265,10 +240,7 @@ impl WatchCommandRunner<'_> {
                     self.output
                         .note(&format!("the command exited with {code}; retrying in {shown}"));
                     if let Some(signal) = self.sleep_unless_signalled(pause) {
-                        return Ok(Some(StopWatchDelivery {
-                            end: ProcessTermination::By(signal),
-                            is_handled: false,
-                        }));
+                        return Ok(Some(ProcessTermination::By(signal)));
                     }
                     pause = PAUSE_MAX.min(pause * 2);
                 }

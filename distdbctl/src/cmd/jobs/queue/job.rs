@@ -18,7 +18,7 @@ use crate::cmd::jobs::queue::{DELAYED, QueueKeys};
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::supervised_child::SupervisedChild;
+use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::support::{locking, operands};
 use crate::term::answer;
 use crate::term::client::CliNodeClient;
@@ -89,11 +89,16 @@ impl<'a> ClaimedJob<'a> {
         signals: &UnixSignalReader,
         output: &CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
-        let exit = match signals.ending() {
-            Some(signal) => CliExitCode::of_signal(signal as i32),
+        let outcome = match signals.ending() {
+            Some(signal) => ChildOutcome::Interrupted(CliExitCode::of_signal(signal as i32)),
             None => self.run(held_lease, signals, output)?,
         };
-        let stored = if exit == CliExitCode::DONE {
+        if outcome == ChildOutcome::Interrupted(CliExitCode::DONE) {
+            output.note(&format!("item {} was interrupted, and stays in the queue", self.id));
+        }
+        let is_complete = outcome == ChildOutcome::Ended(CliExitCode::DONE);
+        let exit = outcome.exit(&self.key("items/"))?;
+        let stored = if is_complete {
             self.if_still_ours(held_lease, self.removal())
         } else if signals.ending().is_some() {
             // Don't count this try: the worker was stopped, which is not the item's fault.
@@ -125,7 +130,7 @@ impl<'a> ClaimedJob<'a> {
         held_lease: &mut HeldLease,
         signals: &UnixSignalReader,
         output: &CliOutputStreams,
-    ) -> Result<CliExitCode, CliError> {
+    ) -> Result<ChildOutcome, CliError> {
         let variables =
             [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.attempt.to_string())];
         let deadlines = held_lease.deadlines();
@@ -136,7 +141,7 @@ impl<'a> ClaimedJob<'a> {
         if !self.take.repeats {
             inherited::close_kept();
         }
-        supervised.supervise(held_lease, signals)?.exit(&self.key("items/"))
+        supervised.supervise(held_lease, signals)
     }
 
     fn on_failed(

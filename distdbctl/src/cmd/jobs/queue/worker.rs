@@ -113,6 +113,10 @@ impl<'a> QueueWorker<'a> {
                 Ok(Some(job)) => {
                     let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
+                    if self.held_lease.as_ref().is_some_and(HeldLease::is_left_to_expire) {
+                        // A process of this job has survived SIGKILL, so start no other job.
+                        return Ok(ProcessTermination::With(exit));
+                    }
                     when_empty =
                         when_empty.filter(|earlier| *earlier != CliExitCode::DONE).or(Some(exit));
                     let (failures, first) = streak.get_or_insert_with(|| (0, job.id.clone()));
@@ -231,7 +235,7 @@ impl<'a> QueueWorker<'a> {
     fn work(&mut self, job: &ClaimedJob<'_>) -> Result<CliExitCode, CliError> {
         let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
         let outcome = job.work(held_lease, self.signals, self.output);
-        if outcome == Ok(CliExitCode::DONE) {
+        if outcome == Ok(CliExitCode::DONE) || held_lease.is_left_to_expire() {
             return outcome;
         }
         let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();
