@@ -6,24 +6,31 @@
 //! - a number: it exits after that many milliseconds;
 //! - `ignore`: nothing;
 //! - `forward`: it sends TERM to its children, and exits after them;
-//! - `abandon`: it sends TERM to its children, and exits at once.
+//! - `abandon`: it sends TERM to its children, and exits at once;
+//! - `logger`: it exits at once, and without a signal a moment after its stdin has ended;
+//! - `unkillable`: nothing, and it becomes another user, which takes root.
 //!
 //! USR1 always makes it exit. It ignores HUP, so that a terminal's hangup removes no leftovers.
 
 use std::error::Error;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 use std::process::{self, Child, Command};
 use std::time::Duration;
 use std::{env, thread};
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use nix::sys::signal::{SigSet, kill};
 use nix::sys::signalfd::SignalFd;
-use nix::unistd::{Pid, dup2_stdout, getpgrp, getppid};
+use nix::unistd::{Pid, Uid, dup2_stdout, getppid, setuid};
 
 /// Ends a stand-in whose test was killed. No test runs a tree this long.
 const LIFETIME_MAX: Duration = Duration::from_secs(900);
+
+const NOBODY: Uid = Uid::from_raw(65_534);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -38,18 +45,29 @@ fn main() -> Result<(), Box<dyn Error>> {
     let caught = SigSet::from_iter([SIGTERM, SIGINT, SIGUSR1, SIGUSR2]);
     (caught | SIGHUP).thread_block()?;
     let signals = SignalFd::new(&caught)?;
-    log(&format!("start {name} {}", getpgrp()));
+    if reaction == "unkillable" {
+        setuid(NOBODY)?;
+    }
+    log(&format!("start {name}"));
     // A script can wait for the start by reading this program's output to its end.
     dup2_stdout(File::options().write(true).open("/dev/null")?)?;
     exit_after(LIFETIME_MAX);
+    if reaction == "logger" {
+        thread::spawn(|| {
+            io::copy(&mut io::stdin(), &mut io::sink()).expect("stdin is a pipe");
+            exit_after(Duration::from_millis(300));
+        });
+    }
     while let Some(received) = signals.read_signal()? {
         let signal = Signal::try_from(i32::try_from(received.ssi_signo)?)?;
         if signal == SIGUSR1 {
             exit();
         }
-        log(&format!("signal {signal} {} {} {}", received.ssi_pid, getppid(), is_cmd_running()));
+        let sender = received.ssi_pid;
+        log(&format!("signal {signal} {sender} {} {} {}", getppid(), is_cmd_running(), is_fed()?));
         match reaction.as_str() {
-            "ignore" => {}
+            "ignore" | "unkillable" => {}
+            "logger" => exit(),
             "abandon" => {
                 terminate(&children)?;
                 exit();
@@ -69,6 +87,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn is_cmd_running() -> bool {
     let pid = env::var("CMD_PID").expect("the tree's start script sets CMD_PID");
     fs::read(format!("/proc/{pid}/environ")).is_ok_and(|variables| !variables.is_empty())
+}
+
+/// Whether stdin is a pipe that has a writer.
+fn is_fed() -> Result<bool, Box<dyn Error>> {
+    let stdin = io::stdin();
+    let is_pipe = File::from(stdin.as_fd().try_clone_to_owned()?).metadata()?.file_type().is_fifo();
+    // Without requested events, poll(2) reports only that the last writer is gone.
+    Ok(is_pipe
+        && poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::empty())], PollTimeout::ZERO)? == 0)
 }
 
 fn terminate(children: &[Child]) -> Result<(), Box<dyn Error>> {

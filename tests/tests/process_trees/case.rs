@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal::{self, SIGINT, SIGTERM, SIGUSR2};
+use nix::unistd::geteuid;
 use tests::cluster::slowness::scaled;
 use tests::sim::dice::Dice;
 
@@ -17,6 +18,8 @@ pub(super) struct Case {
     pub(super) stop_signal: Option<Signal>,
     /// With a controlling terminal, CMD shares the wrapper's process group.
     pub(super) has_terminal: bool,
+    /// Whether the tree has a process that the wrapper may not signal. Only root can arrange that.
+    pub(super) has_survivor: bool,
     pub(super) tree: Tree,
 }
 
@@ -79,8 +82,16 @@ impl Case {
         let stop_signal = has_stop_signal.then(|| dice.pick(&[SIGTERM, SIGINT, SIGUSR2]));
         // The wrapper leads the session, so its death would hang up the terminal in mid-stop.
         let has_terminal = dice.chance(0.3) && stop != Stop::KillExec;
-        let tree = Tree::draw(&mut dice);
-        Self { label: seed.to_string(), wrapper, stop, stop_signal, has_terminal, tree }
+        let mut tree = Tree::draw(&mut dice);
+        // In the other stops, a lease expires or nothing is left to wait for the survivor.
+        let is_awaited = matches!(stop, Stop::Term | Stop::RestartWithDeadline)
+            || stop == Stop::CmdEnds && matches!(wrapper, Wrapper::Elect | Wrapper::Register);
+        let has_survivor = is_awaited && dice.chance(0.5) && geteuid().is_root();
+        if has_survivor {
+            tree.add_survivor();
+        }
+        let label = seed.to_string();
+        Self { label, wrapper, stop, stop_signal, has_terminal, has_survivor, tree }
     }
 
     pub(super) fn combination_count() -> u64 {
@@ -95,6 +106,7 @@ impl Case {
             stop: Stop::TermBeyondLimit,
             stop_signal: None,
             has_terminal: false,
+            has_survivor: false,
             tree: Tree::script_whose_child_ignores_term(),
         })
     }
@@ -113,7 +125,9 @@ impl Case {
             Wrapper::ExecAroundRegister => format!("{exec} -- distdbctl register $NAME v"),
         };
         let flag = self.stop_signal.map(|signal| format!(" --stop-signal {signal}"));
-        format!("distdbctl {words}{} -- sh start", flag.unwrap_or_default())
+        let limits =
+            if self.has_survivor { "setpriv --bounding-set -kill --inh-caps -kill " } else { "" };
+        format!("{limits}distdbctl {words}{} -- sh start", flag.unwrap_or_default())
     }
 
     /// The command line of a client that waits for the wrapper's lock or item, and runs `start`.
@@ -153,6 +167,7 @@ impl Case {
             Stop::Term | Stop::Int | Stop::TermTwice | Stop::Restart | Stop::KillExec => {
                 Some(usual)
             }
+            Stop::CmdEnds if self.wrapper.runs_jobs() => Some(usual),
             Stop::TermBeyondTtl => Some(self.ttl()),
             Stop::TermBeyondLimit => self.wrapper.registers().then_some(Duration::from_secs(65)),
             Stop::TermThenDisconnect
@@ -171,9 +186,9 @@ impl Case {
         self.stop_signal.unwrap_or(if self.stop == Stop::Int { SIGINT } else { SIGTERM })
     }
 
-    /// Whether distdb must leave the processes alone, as `exec` does if CMD ends by itself.
+    /// Whether distdb must send no signal at all, as for a job or `exec` whose CMD ends by itself.
     pub(super) fn spares_leftovers(&self) -> bool {
-        self.wrapper == Wrapper::Exec && self.stop == Stop::CmdEnds
+        self.stop == Stop::CmdEnds && (self.wrapper == Wrapper::Exec || self.wrapper.runs_jobs())
     }
 }
 

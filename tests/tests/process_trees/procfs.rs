@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::FileTypeExt;
 
 use nix::unistd::Pid;
 
@@ -14,8 +15,17 @@ pub(super) fn parent(pid: Pid) -> Option<Pid> {
     stat_field(pid, 1)?.parse().ok().map(Pid::from_raw)
 }
 
-pub(super) fn group(pid: Pid) -> Option<Pid> {
-    stat_field(pid, 2)?.parse().ok().map(Pid::from_raw)
+pub(super) fn session(pid: Pid) -> Option<Pid> {
+    stat_field(pid, 3)?.parse().ok().map(Pid::from_raw)
+}
+
+pub(super) fn is_shell(pid: Pid) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sh\n")
+}
+
+/// Whether the stdin of the process is a pipe.
+pub(super) fn reads_pipe(pid: Pid) -> bool {
+    fs::metadata(format!("/proc/{pid}/fd/0")).is_ok_and(|stdin| stdin.file_type().is_fifo())
 }
 
 /// How often the process has begun to wait. It grows when a signal interrupts a wait.

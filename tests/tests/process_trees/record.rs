@@ -1,9 +1,9 @@
 //! What the stand-ins of a tree have logged, and when the test saw it.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Instant;
+use std::{fs, iter};
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -22,7 +22,6 @@ pub(super) struct StandInLog {
 pub(super) struct StandIn {
     pub(super) name: String,
     pub(super) pid: Pid,
-    pub(super) group: Pid,
     pub(super) signals: Vec<LoggedSignal>,
     /// A stand-in that is gone without having logged its exit was killed.
     pub(super) has_logged_exit: bool,
@@ -36,6 +35,8 @@ pub(super) struct LoggedSignal {
     /// The receiver's parent when it read the signal.
     pub(super) parent: Pid,
     pub(super) was_cmd_running: bool,
+    /// Whether the receiver's stdin was a pipe with a writer.
+    pub(super) was_fed: bool,
     pub(super) seen_at: Instant,
 }
 
@@ -44,13 +45,49 @@ pub(super) struct LoggedSignal {
 #[derive(Debug)]
 pub(super) struct Baseline {
     pub(super) cmd: Pid,
-    pub(super) cmd_group: Pid,
     pub(super) cmd_wait_count: Option<u64>,
     /// All processes of the tree. A signal from any other process is from distdb.
-    pub(super) members: BTreeSet<Pid>,
+    pub(super) members: BTreeMap<Pid, Member>,
     pub(super) wrapper_started_at: Instant,
     pub(super) stopped_at: Instant,
     pub(super) cmd_last_seen_at: Instant,
+}
+
+/// A process of the tree, just before the stop.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) parent: Option<Pid>,
+    pub(super) is_shell: bool,
+    pub(super) reads_pipe: bool,
+    /// Whether its session is neither the wrapper's, nor one that CMD has created.
+    pub(super) is_daemon: bool,
+}
+
+impl Member {
+    pub(super) fn read(pid: Pid, wrapper: Pid, cmd: Pid) -> Self {
+        Self {
+            parent: procfs::parent(pid),
+            is_shell: procfs::is_shell(pid),
+            reads_pipe: procfs::reads_pipe(pid),
+            is_daemon: procfs::session(pid)
+                .is_some_and(|session| ![wrapper, cmd].contains(&session)),
+        }
+    }
+}
+
+impl Baseline {
+    /// The process `pid` and its ancestors in the tree, from the bottom up.
+    pub(super) fn lineage(&self, pid: Pid) -> Vec<(&Pid, &Member)> {
+        let first = self.members.get_key_value(&pid);
+        iter::successors(first, |(_, member)| self.members.get_key_value(&member.parent?)).collect()
+    }
+
+    /// Whether `pid` is CMD, or descends from CMD through shells only.
+    pub(super) fn is_below_shells(&self, pid: Pid) -> bool {
+        let lineage = self.lineage(pid);
+        lineage.last().is_some_and(|(top, _)| **top == self.cmd)
+            && lineage.iter().skip(1).all(|(_, member)| member.is_shell)
+    }
 }
 
 impl StandInLog {
@@ -81,20 +118,20 @@ impl StandInLog {
     fn add(&mut self, line: &str) {
         let pid = |word: &str| Pid::from_raw(word.parse().expect("a pid"));
         match *line.split_whitespace().collect::<Vec<_>>() {
-            [own, "start", name, group] => self.stand_ins.push(StandIn {
+            [own, "start", name] => self.stand_ins.push(StandIn {
                 name: name.to_owned(),
                 pid: pid(own),
-                group: pid(group),
                 signals: Vec::new(),
                 has_logged_exit: false,
                 gone_at: None,
             }),
-            [own, "signal", signal, sender, parent, was_cmd_running] => {
+            [own, "signal", signal, sender, parent, was_cmd_running, was_fed] => {
                 self.find(pid(own)).signals.push(LoggedSignal {
                     signal: signal.parse().expect("a signal's name"),
                     sender: pid(sender),
                     parent: pid(parent),
                     was_cmd_running: was_cmd_running == "true",
+                    was_fed: was_fed == "true",
                     seen_at: Instant::now(),
                 });
             }

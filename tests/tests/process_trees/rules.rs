@@ -8,15 +8,12 @@ use nix::sys::signal::Signal::SIGTERM;
 use crate::process_trees::case::{Case, Stop};
 use crate::process_trees::procfs;
 use crate::process_trees::record::{Baseline, LoggedSignal, StandIn, StandInLog};
-use crate::process_trees::tree::CLEANUP;
+use crate::process_trees::tree::{CLEANUP, SURVIVOR};
 
 /// How long distdb waits in a stop for the processes that outlive CMD.
 pub(super) const ORPHAN_WAIT: Duration = Duration::from_secs(60);
 
-/// How long the leftovers of a job that has ended by itself get before TERM.
-const JOB_LEFTOVER_WAIT: Duration = Duration::from_secs(2);
-
-/// How long the leftovers of a CMD that has ended by itself get between TERM and KILL.
+/// How long the leftovers of a service that has ended by itself get between TERM and KILL.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,14 +21,22 @@ pub(super) enum Property {
     /// distdb sends a process TERM no more often than the user has asked for a stop.
     NoSecondTerm,
     NoEarlyKill,
-    /// No process is left when the successor starts or the wrapper exits.
+    /// No process is left when the successor starts or the wrapper exits, except the daemons of a
+    /// job that has ended by itself.
     NoneLeft,
-    /// The leftovers of a CMD that has ended by itself get their time before TERM.
-    NoEarlyTerm,
-    /// A stop's signal goes only to CMD or its group; later, TERM goes only to orphans.
+    /// The leftovers of a job that has ended by itself get no signal.
+    WorkUndisturbed,
+    /// A stop's signal goes only to CMD and the children of shells; later, TERM goes to orphans.
     OnlyDownwards,
-    /// CMD or its group gets the stop's signal, and each orphan gets TERM after CMD's end.
+    /// A process gets no signal while its stdin is a pipe with a writer.
+    ReaderSpared,
+    /// CMD and the children of shells get the stop's signal, and each orphan gets TERM after CMD's
+    /// end.
     SignalArrives,
+    /// `once` and `queue take` don't record a run that was stopped.
+    InterruptedIsNotDone,
+    /// No message calls a process killed that has survived.
+    SurvivorNotKilled,
     /// The tree starts, the wrapper ends, and the successor runs.
     Progress,
 }
@@ -46,7 +51,8 @@ pub(super) fn check(case: &Case, baseline: &Baseline, log: &StandInLog) -> Viola
         let mut report = |property, what: String| {
             violations.insert(property, format!("{} (pid {}) {what}", stand_in.name, stand_in.pid));
         };
-        let is_from_distdb = |logged: &&LoggedSignal| !baseline.members.contains(&logged.sender);
+        let is_from_distdb =
+            |logged: &&LoggedSignal| !baseline.members.contains_key(&logged.sender);
         let from_distdb = || stand_in.signals.iter().filter(is_from_distdb);
         let term_count = from_distdb().filter(|logged| logged.signal == SIGTERM).count();
         if term_count > case.stop.request_count() {
@@ -55,10 +61,10 @@ pub(super) fn check(case: &Case, baseline: &Baseline, log: &StandInLog) -> Viola
         for logged in from_distdb() {
             let delay = logged.seen_at - baseline.stopped_at;
             let what = format!("got {} from distdb {delay:.2?} after the stop", logged.signal);
-            if case.stop == Stop::CmdEnds {
-                if case.spares_leftovers() || delay < leftover_wait(case) {
-                    report(Property::NoEarlyTerm, what);
-                }
+            if case.spares_leftovers() {
+                report(Property::WorkUndisturbed, what);
+            } else if logged.was_fed {
+                report(Property::ReaderSpared, what);
             } else if !may_get(case, baseline, stand_in, logged) {
                 report(Property::OnlyDownwards, what);
             }
@@ -79,41 +85,51 @@ pub(super) fn awaiting_signal<'log>(
     baseline: &Baseline,
     log: &'log StandInLog,
 ) -> Option<&'log StandIn> {
+    if case.spares_leftovers() {
+        return None;
+    }
     let has_cmd_ended = !procfs::is_running(baseline.cmd);
     log.running().find(|stand_in| {
         let first_signal_count = stand_in.count(case.first_signal());
         if stand_in.pid == baseline.cmd {
             return first_signal_count < case.stop.request_count();
         }
-        // On a terminal the group is also the caller's, so it is not signalled as a whole.
-        let is_group_signalled = case.stop_signal.is_none() && !case.has_terminal;
-        let was_in_group = stand_in.group == baseline.cmd_group && stand_in.name != CLEANUP;
-        if is_group_signalled && was_in_group && first_signal_count == 0 {
+        let lineage = baseline.lineage(stand_in.pid);
+        let is_spared = lineage.iter().any(|(_, member)| member.reads_pipe);
+        if is_spared || stand_in.name == SURVIVOR || procfs::reads_pipe(stand_in.pid) {
+            return false;
+        }
+        let is_reached = case.stop_signal.is_none() && baseline.is_below_shells(stand_in.pid);
+        if is_reached && first_signal_count == 0 {
             return true;
         }
-        // The user's second TERM may hit a cleanup command before its exec, and be swallowed.
-        let may_miss_term = stand_in.name == CLEANUP && case.stop == Stop::TermTwice;
+        // A shell's second signal may also hit its cleanup command before the exec, and be swallowed.
+        let has_one_signal = case.stop != Stop::TermTwice && case.tree.scripts.len() == 1;
+        let may_miss_term = stand_in.name == CLEANUP && !has_one_signal;
         let parent = procfs::parent(stand_in.pid);
-        let is_orphan = parent.is_some_and(|parent| !baseline.members.contains(&parent));
+        let is_orphan = parent.is_some_and(|parent| !baseline.members.contains_key(&parent));
         has_cmd_ended && is_orphan && !may_miss_term && stand_in.count(SIGTERM) == 0
     })
 }
 
 /// Whether a stop may send this signal to this stand-in.
 fn may_get(case: &Case, baseline: &Baseline, stand_in: &StandIn, logged: &LoggedSignal) -> bool {
-    let is_orphan = !baseline.members.contains(&logged.parent);
-    if logged.signal == SIGTERM && is_orphan && !logged.was_cmd_running {
+    let is_top = baseline.members.get(&logged.parent).is_none_or(|parent| parent.is_shell);
+    // While CMD runs, an orphan gets TERM only if it holds up the reader of a pipe.
+    if logged.signal == SIGTERM && is_top && (!logged.was_cmd_running || case.tree.has_pipe) {
         return true;
     }
-    if logged.signal != case.first_signal() {
+    if logged.signal != case.first_signal() || case.stop == Stop::CmdEnds {
         return false;
     }
     if case.stop_signal.is_some() {
         return stand_in.pid == baseline.cmd;
     }
-    // A cleanup command starts after the first signal, so only a second one can reach it.
-    let signals_again = matches!(case.stop, Stop::TermTwice | Stop::TermThenDisconnect);
-    stand_in.group == baseline.cmd_group && (stand_in.name != CLEANUP || signals_again)
+    if stand_in.name == CLEANUP {
+        // It starts after the first signal, so only a second one can reach it.
+        return matches!(case.stop, Stop::TermTwice | Stop::TermThenDisconnect);
+    }
+    baseline.is_below_shells(stand_in.pid)
 }
 
 /// When distdb may first kill a process; `None` if never.
@@ -134,11 +150,6 @@ fn earliest_kill(case: &Case, baseline: &Baseline) -> Option<Instant> {
         }
         Stop::RevokeLease | Stop::KillHolder | Stop::KillGuard => Some(baseline.stopped_at),
         Stop::CmdEnds if case.spares_leftovers() => None,
-        Stop::CmdEnds => Some(baseline.stopped_at + leftover_wait(case) + LEFTOVER_GRACE),
+        Stop::CmdEnds => Some(baseline.stopped_at + LEFTOVER_GRACE),
     }
-}
-
-/// How long leftovers run undisturbed after CMD has ended by itself.
-fn leftover_wait(case: &Case) -> Duration {
-    if case.wrapper.runs_jobs() { JOB_LEFTOVER_WAIT } else { Duration::ZERO }
 }

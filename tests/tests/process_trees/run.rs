@@ -1,7 +1,7 @@
 //! Runs one case in a directory and a session of its own: starts the tree, stops it, and watches.
 
-use std::fs::{self, File};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,13 +20,16 @@ use tests::cluster::{WAIT_TIME_MAX, eventually};
 
 use crate::process_trees::case::{Case, Stop, Wrapper};
 use crate::process_trees::procfs;
-use crate::process_trees::record::{Baseline, StandInLog};
+use crate::process_trees::record::{Baseline, Member, StandIn, StandInLog};
 use crate::process_trees::rules::{self, ORPHAN_WAIT, Property, Violations};
+use crate::process_trees::tree::SURVIVOR;
 
 /// CMD. Its first run becomes the tree, whose processes have the variable `TREE`. The next run,
-/// which is a restart or the successor's, lists those that still exist in the file `left`.
+/// which is a restart or the successor's, lists those that still exist in the file `left`. It
+/// fails for a queue's item, which therefore shows whether the first run has removed it.
 const START: &str = r#"if [ -e cmd ]; then
-    grep -lsxzF "TREE=$NAME" /proc/[0-9]*/environ >listing; exec mv listing left
+    grep -lsxzF "TREE=$NAME" /proc/[0-9]*/environ >listing; mv listing left
+    [ -z "$DISTDB_ITEM" ]; exit
 fi
 echo $$ >cmd; echo "$DISTDB_LEASE" >lease; echo "$DISTDB_ITEM" >item
 exec env TREE="$NAME" CMD_PID=$$"#;
@@ -60,6 +63,12 @@ impl<'case> TreeRun<'case> {
         for (name, text) in case.tree.scripts.iter().chain([&start]) {
             fs::write(dir.path().join(name), text).expect("the directory is writable");
         }
+        // The survivor logs as another user.
+        fs::write(dir.path().join("log"), "").expect("the directory is writable");
+        for (name, mode) in [(".", 0o711), ("log", 0o666)] {
+            fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode))
+                .expect("it is ours");
+        }
         Self {
             case,
             name: dir.path().file_name().expect("its name").display().to_string(),
@@ -83,7 +92,8 @@ impl<'case> TreeRun<'case> {
         let outcome = self
             .stop(wrapper, &baseline)
             .and_then(|()| self.await_end(last, &mut baseline))
-            .and_then(|()| self.check_none_left());
+            .and_then(|()| self.check_none_left(&baseline))
+            .and_then(|()| self.check_reports());
         self.log.update();
         let mut violations = rules::check(self.case, &baseline, &self.log);
         violations.extend(outcome.err());
@@ -98,7 +108,7 @@ impl<'case> TreeRun<'case> {
             text += &format!("{name}: {script}\n");
         }
         text += &format!("CMD's pid: {}", self.read("cmd"));
-        text += "log (a signal has its sender, the receiver's parent, and whether CMD ran):\n";
+        text += "log (a signal has its sender, the receiver's parent, whether CMD ran, and whether stdin had a writer):\n";
         text + &self.read("log") + "output:\n" + &self.read("output")
     }
 
@@ -116,7 +126,7 @@ impl<'case> TreeRun<'case> {
         let is_complete = |run: &Self| run.log.stand_ins.len() == count;
         self.wait_until("the tree starts", |run| is_complete(run) || !procfs::is_running(wrapper))?;
         let cmd = self.read("cmd").trim().parse().map(Pid::from_raw).ok();
-        let Some((cmd, cmd_group)) = cmd.zip(cmd.and_then(procfs::group)) else {
+        let Some(cmd) = cmd.filter(|cmd| procfs::is_running(*cmd)) else {
             return Err((Property::Progress, "CMD does not run".to_owned()));
         };
         if let Some(line) = self.case.successor_line() {
@@ -125,9 +135,8 @@ impl<'case> TreeRun<'case> {
         let members = procfs::with_variable(&format!("TREE={}", self.name));
         let baseline = Baseline {
             cmd,
-            cmd_group,
             cmd_wait_count: procfs::wait_count(cmd),
-            members,
+            members: members.iter().map(|pid| (*pid, Member::read(*pid, wrapper, cmd))).collect(),
             wrapper_started_at,
             stopped_at: Instant::now(),
             cmd_last_seen_at: Instant::now(),
@@ -204,8 +213,8 @@ impl<'case> TreeRun<'case> {
     /// Waits until the stop has reached the tree. If CMD ended before that, other rules would apply.
     fn await_effect(&mut self, baseline: &Baseline) -> Result<(), Violation> {
         self.wait_until("the stop reaches the tree", |run| {
-            // A shell acts on INT only after its foreground command has ended, but it wakes up.
-            let has_woken = run.case.first_signal() == SIGINT
+            // A shell runs a trap only after its foreground command has ended, but it wakes up.
+            let has_woken = (run.case.first_signal() == SIGINT || procfs::is_shell(baseline.cmd))
                 && procfs::wait_count(baseline.cmd) != baseline.cmd_wait_count;
             let has_logged = run.log.line_count > run.case.tree.stand_in_count;
             has_woken || has_logged || !procfs::is_running(baseline.cmd)
@@ -232,6 +241,11 @@ impl<'case> TreeRun<'case> {
                 baseline.cmd_last_seen_at = now;
             }
             self.log.update();
+            if let Some(survivor) = self.survivor().filter(|survivor| survivor.gone_at.is_none())
+                && self.read("output").contains("SIGKILL has no effect")
+            {
+                send(survivor.pid, SIGUSR1);
+            }
             if dismiss_at.is_some_and(|at| now >= at) {
                 match rules::awaiting_signal(self.case, baseline, &self.log) {
                     Some(stand_in) if now >= give_up_at => {
@@ -240,7 +254,7 @@ impl<'case> TreeRun<'case> {
                     }
                     Some(_) => {}
                     None => {
-                        if let Some(oldest) = self.log.running().next() {
+                        if let Some(oldest) = self.next_to_dismiss(baseline) {
                             send(oldest.pid, SIGUSR1);
                         }
                         dismiss_at = Some(now + DISMISSAL_PERIOD);
@@ -255,16 +269,67 @@ impl<'case> TreeRun<'case> {
         Ok(())
     }
 
+    /// The oldest stand-in that the wrapper waits for. After a job's own end, it waits for a daemon
+    /// only through an ancestor in the job's session, such as `setsid --wait`.
+    fn next_to_dismiss(&self, baseline: &Baseline) -> Option<&StandIn> {
+        self.log.running().find(|stand_in| {
+            let is_work =
+                |(pid, member): &(&Pid, &Member)| !member.is_daemon && procfs::is_running(**pid);
+            self.case.stop != Stop::CmdEnds || baseline.lineage(stand_in.pid).iter().any(is_work)
+        })
+    }
+
+    fn survivor(&self) -> Option<&StandIn> {
+        self.log.stand_ins.iter().find(|stand_in| stand_in.name == SURVIVOR)
+    }
+
+    /// Checks what the wrapper has stored and said about the run.
+    fn check_reports(&self) -> Result<(), Violation> {
+        if let Some(survivor) = self.survivor() {
+            let name = format!("(pid {})", survivor.pid);
+            let calls_killed = |line: &&str| line.contains("killed") && line.contains(&name);
+            if let Some(line) = self.read("output").lines().find(calls_killed) {
+                return Err((Property::SurvivorNotKilled, line.to_owned()));
+            }
+        }
+        let is_done = match self.case.wrapper {
+            _ if self.case.stop == Stop::CmdEnds => false,
+            Wrapper::Once => {
+                self.run_line("distdbctl get once/$NAME >record");
+                !self.read("record").trim().is_empty()
+            }
+            Wrapper::Queue => {
+                self.run_line("distdbctl list queue/$NAME/items/ >record || true");
+                !self.read("record").contains(self.read("item").trim())
+            }
+            Wrapper::Lock
+            | Wrapper::Elect
+            | Wrapper::Register
+            | Wrapper::Exec
+            | Wrapper::ExecAroundRegister => false,
+        };
+        if is_done {
+            return Err((Property::InterruptedIsNotDone, "the run is recorded".to_owned()));
+        }
+        Ok(())
+    }
+
     /// Checks that no process of the tree has outlived the wrapper, or met its successor.
-    fn check_none_left(&mut self) -> Result<(), Violation> {
+    fn check_none_left(&mut self, baseline: &Baseline) -> Result<(), Violation> {
         let mark = format!("TREE={}", self.name);
         if self.case.stop == Stop::KillHolder {
             // Nothing waits for the guard of a killed holder, which kills the tree.
             self.wait_until("the tree ends", |_| procfs::with_variable(&mark).is_empty())
                 .map_err(|(_, what)| (Property::NoneLeft, what))?;
         }
-        let left = procfs::with_variable(&mark);
-        if !left.is_empty() && !self.case.spares_leftovers() {
+        let case = self.case;
+        let may_stay = |pid: &Pid| {
+            let is_daemon = baseline.members.get(pid).is_some_and(|member| member.is_daemon);
+            case.spares_leftovers() && (is_daemon || case.wrapper == Wrapper::Exec)
+        };
+        let mut left = procfs::with_variable(&mark);
+        left.retain(|pid| !may_stay(pid));
+        if !left.is_empty() {
             return Err((Property::NoneLeft, format!("{left:?} outlive the wrapper")));
         }
         if self.case.successor_line().is_none() && !self.case.stop.restarts() {
@@ -275,9 +340,11 @@ impl<'case> TreeRun<'case> {
             self.run_line("distdbctl queue push $NAME second");
         }
         self.await_successor()?;
-        match self.read("left").trim() {
-            "" => Ok(()),
-            left => Err((Property::NoneLeft, format!("the successor has found {left:?}"))),
+        let listing = self.read("left");
+        let mut pids = listing.split('/').filter_map(|part| part.parse().ok()).map(Pid::from_raw);
+        match pids.find(|pid| !may_stay(pid)) {
+            None => Ok(()),
+            Some(pid) => Err((Property::NoneLeft, format!("the successor has found {pid}"))),
         }
     }
 

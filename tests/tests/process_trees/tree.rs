@@ -11,6 +11,9 @@ const TRAPPED: &str = "TERM INT USR2";
 /// The name of each stand-in that a trap starts during the stop.
 pub(super) const CLEANUP: &str = "cleanup";
 
+/// The name of the stand-in that belongs to another user.
+pub(super) const SURVIVOR: &str = "survivor";
+
 #[derive(Debug, Default)]
 pub(super) struct Tree {
     /// The command that starts the tree.
@@ -19,6 +22,8 @@ pub(super) struct Tree {
     pub(super) scripts: Vec<(String, String)>,
     /// How many stand-ins run once the tree has started.
     pub(super) stand_in_count: usize,
+    /// Whether a process of the tree reads a pipe.
+    pub(super) has_pipe: bool,
 }
 
 impl Tree {
@@ -26,6 +31,13 @@ impl Tree {
         let mut tree = Self::default();
         tree.root = tree.draw_command(dice, 0);
         tree
+    }
+
+    /// Adds an orphan that distdb can't signal.
+    pub(super) fn add_survivor(&mut self) {
+        self.stand_in_count += 1;
+        let script = format!("(stand_in {SURVIVOR} unkillable &); exec {}", self.root);
+        self.root = format!("sh {}", self.add_script(script));
     }
 
     pub(super) fn script_whose_child_ignores_term() -> Self {
@@ -64,7 +76,7 @@ impl Tree {
     fn draw_script(&mut self, dice: &mut Dice, depth: usize) -> String {
         let child = self.draw_command(dice, depth + 1);
         let cleanup = format!("stand_in {CLEANUP} {}", draw_reaction(dice));
-        match dice.below(10) {
+        match dice.below(14) {
             0 => format!("exec {child}"),
             1 | 2 => format!("{child}; exit"),
             3 => format!("trap 'kill $!' {TRAPPED}; {child} & until wait; do :; done"),
@@ -73,8 +85,20 @@ impl Tree {
             // has the shell's signal handler, which would swallow a TERM.
             5 => format!("trap ': $({cleanup} &); exit' {TRAPPED}; {child} & wait"),
             6 => format!("{child} & {} & wait", self.draw_command(dice, depth + 1)),
-            7 => format!("{child} | {}", self.draw_command(dice, depth + 1)),
+            7 => {
+                self.has_pipe = true;
+                format!("{child} | {}", self.draw_command(dice, depth + 1))
+            }
             8 => format!("setsid --fork {child}; exec {}", self.draw_command(dice, depth + 1)),
+            9 | 10 => format!("trap 'exit 0' {TRAPPED}; {child}; exit"),
+            // The portable form of `exec > >(logger)`.
+            11 | 12 => {
+                self.has_pipe = true;
+                let logger = self.add_stand_in("logger");
+                let fifo = format!("fifo{}", self.stand_in_count);
+                let start = format!("mkfifo {fifo}; {logger} <{fifo} & exec 3>{fifo}");
+                format!("{start}; trap '{cleanup}; exit' {TRAPPED}; {child} & wait $!")
+            }
             _ => format!("({child} &); exec {}", self.draw_command(dice, depth + 1)),
         }
     }
