@@ -11,7 +11,6 @@ prepare() {
     server=(celery --app tasks worker --concurrency 2 --pidfile server.pid
         --without-mingle --without-gossip --without-heartbeat)
     check='test -s ready'
-    stop_signal=TERM
 }
 
 # Enqueues a task. Celery's own client takes a second to start, and lets workers see partial files.
@@ -73,5 +72,15 @@ queued_tasks() {
     run_in_unit
     restart_during_work
     stop
+    nothing_is_lost
+}
+
+@test "Celery behind a script without exec loses nothing in a restart and a stop" {
+    printf '%s\n' "${server[*]}" 'echo "Celery has ended"' >start.sh
+    server=(sh start.sh)
+    exit_code=143
+    run_in_unit
+    restart_during_work
+    stop_during_work
     nothing_is_lost
 }

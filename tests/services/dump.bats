@@ -52,3 +52,17 @@ dump_once() {
     start_single
     all_dumps_are_complete dump_once
 }
+
+# xz starts to compress only when it has a whole block, so it does nearly all its work after the script.
+@test "a dump through xz, which works for seconds after the script, is complete under lock and once" {
+    start_single
+    sql --command 'CREATE TABLE hashes AS SELECT md5(n::text) FROM generate_series(1, 300000) n'
+    echo 'pg_dump | tee >(xz -T2 >dump.xz) >dump.sql' >backup.sh
+    for wrapper in 'lock backup' 'once backup --per 1d'; do
+        rm -f dump.xz dump.sql
+        # shellcheck disable=SC2086  # These are words.
+        ctl $wrapper -- bash backup.sh
+        grep -q 'database dump complete' dump.sql
+        xzcat dump.xz | cmp - dump.sql
+    done
+}

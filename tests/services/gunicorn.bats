@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# gunicorn behind a start script without `exec`. SIGTERM for the process group ends the script at
-# once, while gunicorn and its workers finish their requests.
+# gunicorn behind a start script without `exec`. SIGTERM ends the script at once, while gunicorn and
+# its workers finish their requests.
 
 load ../bats/common
 load service
@@ -12,6 +12,7 @@ prepare() {
     server=(sh start.sh)
     exit_code=143
     has_launcher=true
+    has_script=true
 }
 
 @test "gunicorn behind a script, run directly, loses nothing in a reload, a restart and a stop" {

@@ -37,14 +37,7 @@ END
 }
 
 slow_work() {
-    [ "$(curl -fsS "$url/download" | count_bytes_after_pause)" = $DOWNLOAD_BYTES ]
-}
-
-count_bytes_after_pause() {
-    dd bs=1 count=1 status=none >began.part
-    mv began.part began
-    eventually test -e finish
-    cat began - | wc -c
+    slow_download $DOWNLOAD_BYTES
 }
 
 @test "nginx, run directly, loses nothing in a reload, a restart and a stop" {

@@ -12,7 +12,6 @@ prepare() {
     # Without `exec`, npm forwards signals to a shell, and not to Node.
     start_script "exec node server.js $host"
     server=(npm start)
-    stop_signal=TERM
     has_launcher=true
 }
 

@@ -4,10 +4,11 @@
 # The file of a server sets these variables in `prepare`, after `prepare_service`:
 #   server        the command, as an array
 #   check         a shell command that succeeds while the server is healthy
-#   stop_signal   the value of --stop-signal; empty if the process group gets SIGTERM
+#   stop_signal   the value of --stop-signal; empty if the server stops on SIGTERM
 #   exit_code     how the command exits after a stop
 #   pid_file      where the server writes its process id
 #   has_launcher  true if the command starts the server as a child, and dies of SIGHUP
+#   has_script    true if that command is a script without `exec`, which forwards no signal
 # It may replace the functions under "A web server" below, and any step that its server does differently.
 # shellcheck shell=bash
 # The variables are shared with common.bash and the tests.
@@ -17,7 +18,8 @@ mode=raft
 programs=$root/tests/services/programs
 
 DRAIN_SECONDS=$slowness
-# A shutdown lasts this long. That is more than the 1 s and 2 s that leftover processes get.
+# A shutdown lasts this long. That is more than the 1 s that a service's leftovers get, and the 2 s of
+# a pipe's reader.
 SHUTDOWN_SECONDS=3
 # The load ends after this many requests, even if a test hangs.
 REQUESTS_MAX=2000
@@ -31,6 +33,7 @@ prepare_service() {
     stop_signal=''
     exit_code=0
     has_launcher=false
+    has_script=false
     echo 1 >version
     touch succeeded failed
 }
@@ -55,6 +58,18 @@ request() {
 # Work that creates the file `began`, and succeeds some time after the file `finish` appears.
 slow_work() {
     curl -fsS -o /dev/null "$url/slow"
+}
+
+# slow_download BYTES: other slow work, for a server of files. It pauses in mid-download.
+slow_download() {
+    [ "$(curl -fsS "$url/download" | count_bytes_after_pause)" = "$1" ]
+}
+
+count_bytes_after_pause() {
+    dd bs=1 count=1 status=none >began.part
+    mv began.part began
+    eventually test -e finish
+    cat began - | wc -c
 }
 
 is_shutting_down() {
@@ -122,11 +137,8 @@ begin_stop() {
     fi
     rm registered
     sleep "$DRAIN_SECONDS"
-    if [ -n "$stop_signal" ]; then
-        kill "-$stop_signal" "$main_pid"
-    else
-        kill -TERM -- "-$main_pid"
-    fi
+    kill "-${stop_signal:-TERM}" "$main_pid"
+    ! $has_script || kill -TERM "$server_pid"
 }
 
 await_stop() {
