@@ -21,11 +21,11 @@ is_refused() {
 @test "only what differs is written, in one revision" {
     printf 'put %s\n' 'app/same 1' 'app/b old' 'app/extra 1' 'apple 1' | ctl batch
     printf '%s\n' same=1 b=new c=3 >.env.production
-    expect 0 ctl apply .env.production --prefix app/ --prune --dry-run
+    expect 0 ctl apply .env.production --prefix app/ --prune --dry-run -v
     [ "$output" = $'~\tapp/b\told\tnew\n+\tapp/c\t3\n-\tapp/extra\t1' ]
     ctl apply .env.production --prefix app/
     [ "$(ctl list -o json | jq .mod_revision | xargs)" = '6 6 4 2 5' ]
-    expect 0 ctl apply - --from env --prefix app/ --prune <.env.production
+    expect 0 ctl apply - -v --from env --prefix app/ --prune <.env.production
     [ "$output" = $'-\tapp/extra\t1' ]
     expect 2 ctl apply .env.production --prefix app --prune
     expect 2 ctl apply .env.production --prefix '' --prune
@@ -44,7 +44,7 @@ is_refused() {
         sed '1s/^/\xef\xbb\xbf/; s/$/\r/' $file >windows.$file
         iconv -f UTF-8 -t UTF-16 $file >wide.$file
         for saved in {,windows.,wide.}$file; do
-            ctl apply "$saved" --prefix p/ --dry-run | diff - wanted
+            ctl apply "$saved" --prefix p/ --dry-run -v | diff - wanted
         done
     done
 }
@@ -206,7 +206,7 @@ two"
 h: not [ a list
 i: 1
 END
-    expect 0 ctl apply f.yaml p/
+    expect 0 ctl apply f.yaml p/ -v
     printf '+\tp/%s\t%s\n' a $'["x]","it\'s"]' c '[{"d":{"e":1,"f":[2]},"g":"one two"}]' h 'not [ a list' \
         i 1 text 'b: [\n]\n' | diff - <(echo "$output")
     is_refused f.yaml 'a: [\n]\nb: c: d\n' 'line 3'
