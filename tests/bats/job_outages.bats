@@ -75,14 +75,14 @@ prepare() {
     [ "$output" = "services/d/$(uname -n)"$'\t4' ]
 }
 
-@test "lock names the processes that it kills after its command" {
+@test "elect and register name the processes that they kill after their command" {
     start_single
     script='setsid tail -f /dev/null & echo $! >pid; until grep -q tail /proc/$!/comm; do :; done'
-    expect 0 ctl lock deploy -- sh -c "$script"
+    expect 0 ctl elect deploy v -- sh -c "$script"
     [[ $stderr == *"killed"*"tail (pid $(<pid))"* && ! -e /proc/$(<pid) ]]
-    expect 0 ctl once deploy --per 1h -- sh -c "$script"
+    expect 0 ctl register deploy v -- sh -c "$script"
     [[ $stderr == *"tail (pid $(<pid))"* ]]
-    expect 0 ctl lock deploy -- sh -c 'true & wait'
+    expect 0 ctl elect deploy v -- sh -c 'true & wait'
     [ -z "$stderr" ]
 }
 

@@ -232,7 +232,7 @@ load programs
     chmod +x path/ssh
     touch go
     PATH=$PWD/path:$PATH background sh -c './server logger & exec "$@"' - "$bin/distdbctl" \
-        --host there exec app/ --restart --rollout r -- sh -c 'setsid -f ./server $A; tail -f never'
+        --host there exec app/ --restart --rollout r -- sh -c 'setsid -f ./server $A; exec tail -f never'
     eventually test -s pid-1 -a -s pid-logger
     eventually ctl get rollout/r/good
     ctl put app/A 2

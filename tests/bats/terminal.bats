@@ -71,7 +71,7 @@ shows() {
     ctl mode set "$KEY/" causal
     # shellcheck disable=SC2016  # The terminal's shell expands them.
     for command in 'list --keys' 'mode list' 'import "$TEXT"' 'import "$TEXT" -o json' \
-        '"$KEY"' 'lock l --value "$TEXT" -- distdbctl lock l -n' 'lock "$KEY" -- env TERM=dumb distdbctl top -d 100ms'; do
+        '"$KEY"' 'lock l --value "$TEXT" -- distdbctl lock l -n -- true' 'lock "$KEY" -- env TERM=dumb distdbctl top -d 100ms'; do
         shows '\u202e' "$command"
     done
     # Completion gives up after half a second.

@@ -10,7 +10,6 @@ use clap::Args as ClapArgs;
 use common::key::Key;
 use common::modes::Mode;
 use common::ops::compare::Conditions;
-use common::ops::failure::ErrorCode;
 use common::ops::keys::Put;
 use common::ops::reply::{self, Item, Written};
 use common::ops::request::Request;
@@ -22,7 +21,7 @@ use crate::support::printing::items;
 use crate::support::{operands, pipeline, prefix_update, ranges};
 use crate::term::atomic_file::unwritable;
 use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
+use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
@@ -76,7 +75,7 @@ pub(crate) fn edit(
         return Ok(exit);
     }
     let written = store(&mut client, &key, item.as_ref(), new).map_err(|error| {
-        let is_overtaken = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
+        let is_overtaken = error.is_false_condition();
         let why =
             if is_overtaken { format!("{key} has changed meanwhile") } else { error.to_string() };
         CliError { message: format!("{why}; {kept}"), ..error }

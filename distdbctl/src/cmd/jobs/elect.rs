@@ -34,7 +34,7 @@ pub(crate) struct ElectArgs {
     /// Stop CMD with this signal, sent to CMD alone; default: TERM, also to a shell's children
     #[arg(long, value_name = "SIGNAL", requires = "command", value_parser = parse_stop_signal)]
     stop_signal: Option<SignalNumber>,
-    /// The command to run; without one, the lock is held until stdin ends
+    /// The command to run; without one, the lock is held until a signal, or until stdin other than /dev/null ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
