@@ -14,10 +14,10 @@ etcd=$BATS_TEST_DIRNAME/etcd
     jq . whole >pretty
     jq -c '.kvs[]' whole >lines
     for file in whole pretty lines; do
-        expect 0 ctl import $file --prefix $file
-        [[ $stderr == *'1 key (/app/leased) had leases'* ]]
+        expect 0 ctl import $file --prefix $file --partial
+        [[ $stderr == *'left out 1 key (/app/leased) that had leases'* ]]
         ctl list $file/ | sed "s|^$file/app/||" >listed
-        printf '%s\t%s\n' bytes '\xff\xfe' empty '' host db1 leased up text 'Köln\ntwo' | cmp - listed
+        printf '%s\t%s\n' bytes '\xff\xfe' empty '' host db1 text 'Köln\ntwo' | cmp - listed
     done
 }
 
@@ -33,9 +33,10 @@ etcd=$BATS_TEST_DIRNAME/etcd
     [[ $stderr == *'left out 1 key'* && $(ctl list --count) = 1 ]]
     expect 65 ctl import "$etcd/limit.json" --from etcd
     [[ $stderr == *'etcd has more keys'*--partial* ]]
-    expect 65 ctl import "$etcd/keys-only.json" --prefix copy
+    jq 'del(.kvs[].lease)' "$etcd/keys-only.json" >keys-only.json
+    expect 65 ctl import keys-only.json --prefix copy
     [[ $stderr == *--keys-only*--partial* && -z $(ctl list copy/) ]]
-    ctl import "$etcd/keys-only.json" --prefix copy --partial
+    ctl import keys-only.json --prefix copy --partial
 }
 
 @test "Consul's export, .env files and flat objects go below a prefix" {
@@ -56,10 +57,8 @@ etcd=$BATS_TEST_DIRNAME/etcd
     [[ $stderr == *'list -o json'* ]]
 }
 
-@test "an empty input and unknown fields get a warning, and the output of list none" {
+@test "unknown fields get a warning, and the output of list none" {
     start_single
-    expect 0 ctl import /dev/null
-    [[ $stderr == *'input is empty'* ]]
     expect 65 ctl import <<<'{"key":"k","value":1,"ttl":"30s"}'
     [[ $stderr == *'`ttl`'*ttl_ms* ]]
     expect 0 ctl import <<<'{"key":"k","value":1,"note":"x"}'
@@ -69,15 +68,12 @@ etcd=$BATS_TEST_DIRNAME/etcd
     [ -z "$stderr" ]
 }
 
-@test "export tells of the siblings that it drops, and import of another mode" {
+@test "import tells of a key that it stores in another mode" {
     start_single
     ctl mode set seat/ causal
     ctl put seat/7 alice --context ''
     expect 0 ctl export
     [ -z "$stderr" ]
-    ctl put seat/7 bob --context ''
-    expect 0 ctl export
-    [[ $stderr == *'siblings'*'1 (first: seat/7)'* ]]
     echo "$output" >all
     expect 0 ctl import all --prefix copy/
     [[ $stderr == *'(copy/seat/7) from causal mode were stored in raft mode'*'mode set'* ]]

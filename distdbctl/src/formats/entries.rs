@@ -24,6 +24,8 @@ pub(crate) struct ImportEntry {
     /// states it.
     pub(crate) mode: Option<Mode>,
     pub(crate) element: bool,
+    /// Whether the value is one of several concurrent values of the key.
+    pub(crate) sibling: bool,
     pub(crate) ttl_ms: Option<u64>,
 }
 
@@ -123,8 +125,15 @@ impl ImportEntries {
             return Err(wrong(ErrorCode::Version, why.to_owned()));
         }
         self.has_had_any = true;
-        let entry =
-            ImportEntry { line, key: whole, value, mode: None, element: false, ttl_ms: None };
+        let entry = ImportEntry {
+            line,
+            key: whole,
+            value,
+            mode: None,
+            element: false,
+            sibling: false,
+            ttl_ms: None,
+        };
         self.waiting.push_back(entry);
         Ok(self.waiting.back_mut().expect("it was just added"))
     }
@@ -145,6 +154,19 @@ impl ImportEntries {
             return Ok(());
         }
         added.map_err(|error| error.with_hint("--partial leaves out such keys"))
+    }
+
+    /// Handles a key that had a lease, but whose TTL the input does not give. Stored, it would never
+    /// expire, so it fails the import, or is skipped with `--partial`.
+    pub(crate) fn leave_out_leased(&mut self, line: u64, key: &str) -> Result<(), CliError> {
+        if self.is_partial {
+            self.remarks.add(ImportWarning::Lease, key);
+            return Ok(());
+        }
+        let why =
+            format!("key {} has a lease but no `ttl_ms`, so it would never expire", shown(key));
+        let hint = "--partial leaves out such keys; to store them, add `ttl_ms` or remove `lease`";
+        Err(wrong(line, &why).with_hint(hint))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use common::modes::Mode;
 
+use crate::formats::excerpt;
+
 /// The most unknown fields that get a warning by name. Further ones share one warning.
 const FIELDS_MAX: usize = 8;
 
@@ -19,15 +21,7 @@ pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 /// A kind of problem with an imported key that deserves a warning, but does not stop the import.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImportWarning {
-    Moved {
-        from: Mode,
-        to: Mode,
-    },
-    /// Keys that were exported in raft or causal mode were imported in broadcast mode, because the
-    /// target cluster supports only that mode.
-    MovedForGood {
-        from: Mode,
-    },
+    Moved { from: Mode, to: Mode },
     Unfit,
     Lease,
     Flags,
@@ -67,12 +61,8 @@ impl ImportWarning {
                 from = from.as_str(),
                 to = to.as_str()
             ),
-            Self::MovedForGood { from } => format!(
-                "{keys} from {} mode were stored in broadcast mode, the only mode of this cluster",
-                from.as_str()
-            ),
             Self::Unfit => format!("left out {keys} that distdb can't store"),
-            Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),
+            Self::Lease => format!("left out {keys} that had leases, but no ttl_ms"),
             Self::Flags => format!("dropped Consul's flags of {keys}"),
             Self::Encoded => format!(
                 "the values of {keys} look like base64, and were not decoded; to decode them, add \
@@ -88,7 +78,7 @@ impl ImportWarning {
 /// characters.
 pub(crate) fn shown(name: &str) -> String {
     let mut shown = String::new();
-    for (count, character) in name.chars().enumerate() {
+    for (count, character) in excerpt::key(name).chars().enumerate() {
         match character {
             _ if count == NAME_CHARACTERS_MAX => return shown + "...",
             _ if character.is_control() => shown.extend(character.escape_default()),

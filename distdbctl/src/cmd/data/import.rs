@@ -29,7 +29,7 @@ use crate::cmd::data::import::reader::ImportDocumentReader;
 use crate::cmd::data::import::target::{ImportTarget, InFlightImportKey};
 use crate::formats::dotenv;
 use crate::formats::entries::ImportEntries;
-use crate::formats::import_warnings::{ImportWarning, ImportWarnings};
+use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::support::operands;
 use crate::support::pipeline::{
     self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
@@ -53,11 +53,6 @@ struct ImportSummary {
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
-    /// Whether the target cluster supports only broadcast mode, because it was created that way. If
-    /// so, the warning about a key that changes its replication mode is `MovedForGood` instead of
-    /// `Moved`.
-    #[serde(skip)]
-    has_fixed_mode: bool,
 }
 
 impl PrintableAnswer for ImportSummary {
@@ -83,7 +78,6 @@ pub(crate) fn import(
     let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;
     entries.is_properties = file.is_some_and(dotenv::is_properties);
     entries.takes_binary = target.takes_binary;
-    let has_fixed_mode = target.has_fixed_mode;
     let documents =
         ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
@@ -95,7 +89,7 @@ pub(crate) fn import(
         bar: bar.clone(),
         is_input_finished: false,
     };
-    let mut done = ImportSummary { has_fixed_mode, ..ImportSummary::default() };
+    let mut done = ImportSummary::default();
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
         PipelineLineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
         PipelineLineOutcome::Refused(InvalidInputLine { error, .. }) => {
@@ -175,7 +169,7 @@ impl KeyImporter {
             }
             DocumentSplitOutcome::Nothing => {}
             DocumentSplitOutcome::End => {
-                shared().0.finish();
+                shared().0.finish()?;
                 self.is_input_finished = true;
             }
         }
@@ -193,12 +187,7 @@ impl ImportSummary {
         let Err(error) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             if let Some((from, to)) = *mode_change {
-                let warning = if self.has_fixed_mode {
-                    ImportWarning::MovedForGood { from }
-                } else {
-                    ImportWarning::Moved { from, to }
-                };
-                self.remarks.add(warning, key.as_str());
+                self.remarks.add(ImportWarning::Moved { from, to }, key.as_str());
             }
             return Ok(());
         };
@@ -207,7 +196,7 @@ impl ImportSummary {
             self.skipped += 1;
             return Ok(());
         }
-        let message = format!("line {number}, key {key}: {error}");
+        let message = format!("line {number}, key {}: {error}", shown(key.as_str()));
         let error = CliError { message, ..error };
         if concerns_only_one_key(&error) {
             self.refused += 1;

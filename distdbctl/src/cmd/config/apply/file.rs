@@ -74,6 +74,10 @@ fn parse(
     let mut text = Vec::new();
     let read = input.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut text);
     check_size(read.map_err(|error| pipeline::unreadable(&error))?)?;
+    if text.is_empty() {
+        let failure = Failure::bad_request("it is empty");
+        return Err(failure.with_hint("check the command that should have written it").into());
+    }
     let read = match format {
         ConfigFileFormat::Env => {
             return dotenv::read(&ImportDocument { line: 1, text, is_json: false }, entries);

@@ -12,7 +12,7 @@ pub(crate) struct ImportArgs {
     /// What to do if a key exists
     #[arg(long, value_enum, default_value_t = ImportConflictPolicy::Fail)]
     pub(crate) on_conflict: ImportConflictPolicy,
-    /// Accept an incomplete export, and skip etcd or Consul entries that exceed the limits
+    /// Accept an incomplete export, and skip leased keys without a TTL, and etcd or Consul entries above the limits
     #[arg(long)]
     pub(crate) partial: bool,
     /// The format of the input; default: detect it

@@ -4,6 +4,7 @@
 //! as "flat", with each field as a key, only if it is the entire input. Among other objects, it is
 //! more likely an entry with wrong field names.
 
+use common::ops::failure::Failure;
 use common::text::CONVERT_HINT;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -82,9 +83,14 @@ impl ImportDocumentReader {
 
     /// Tells the reader that the input has ended. This releases the keys of a plain map like
     /// `{"key1": "value1"}`. They are held back while `flat_line` is set, because any input after
-    /// such a map is an error.
-    pub(super) fn finish(&mut self) {
+    /// such a map is an error. Fails if the input was empty.
+    pub(super) fn finish(&mut self) -> Result<(), CliError> {
         self.flat_line = None;
+        if self.documents == 0 {
+            let failure = Failure::bad_request("the input is empty");
+            return Err(failure.with_hint("check the command that should give it").into());
+        }
+        Ok(())
     }
 
     pub(super) fn has_entries(&self) -> bool {
@@ -96,14 +102,9 @@ impl ImportDocumentReader {
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let empty = match self.documents {
-            _ if self.entries.has_had_any() => None,
-            0 => Some(
-                "the input is empty, and nothing was stored; a failed export leaves such a file",
-            ),
-            _ => Some("the input has no keys, and nothing was stored"),
-        };
-        self.entries.remarks.warnings().chain(empty.map(str::to_owned))
+        let has_no_keys = self.documents > 0 && !self.entries.has_had_any();
+        let empty = has_no_keys.then(|| "the input has no keys, and nothing was stored".to_owned());
+        self.entries.remarks.warnings().chain(empty)
     }
 
     /// Returns why the input is an incomplete export, or `None` if nothing seems to be missing.

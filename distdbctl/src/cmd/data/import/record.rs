@@ -19,8 +19,8 @@ use crate::formats::json_object::{self, OrderedJsonObject, decoded};
 use crate::term::error::CliError;
 
 /// The JSON fields that `import` reads from an input entry in distdb's own format.
-const OWN_FIELDS: [&str; 8] =
-    ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
+const OWN_FIELDS: [&str; 9] =
+    ["key", "key_b64", "value", "value_b64", "mode", "element", "sibling", "ttl_ms", "lease"];
 
 /// Metadata fields that `distdbctl list`, `distdbctl get` and etcd print with a key. `import`
 /// ignores them in its input, without the usual warning about unknown fields.
@@ -122,6 +122,15 @@ impl<'a> ImportRecord<'a> {
         if let Some(name) = OWN_FIELDS.iter().find(|name| self.count(name) > 1) {
             return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
+        if self.is_set("lease") && self.object.get("ttl_ms").is_none() {
+            let name = match dialect {
+                ImportRecordDialect::Etcd => String::from_utf8_lossy(&self.base64("key")?).into(),
+                ImportRecordDialect::Plain | ImportRecordDialect::Consul => {
+                    self.key(key).unwrap_or_else(|_| key.get().to_owned())
+                }
+            };
+            return entries.leave_out_leased(self.line, &name).map(|()| name);
+        }
         // An export must be copied exactly, even if only some of its keys begin with a slash.
         entries.takes_double_slash = self.is_exported();
         let key = match dialect {
@@ -144,9 +153,6 @@ impl<'a> ImportRecord<'a> {
                 return Err(wrong(self.line, &why).with_hint(hint));
             }
             entries.remarks.add_unknown(name, &key);
-        }
-        if self.is_set("lease") && self.object.get("ttl_ms").is_none() {
-            entries.remarks.add(ImportWarning::Lease, &key);
         }
         Ok(key)
     }
@@ -202,12 +208,14 @@ impl<'a> ImportRecord<'a> {
         let mode = self.field("mode")?;
         let ttl_ms = self.ttl_ms()?;
         let element = self.field("element")?.unwrap_or(false);
+        let sibling = self.field("sibling")?.unwrap_or(false);
         let entry = match binary {
             Some(bytes) => entries.add_bytes(self.line, &bytes, value)?,
             None => entries.add(self.line, &key, value)?,
         };
         entry.mode = mode;
         entry.element = element;
+        entry.sibling = sibling;
         entry.ttl_ms = ttl_ms;
         Ok(key)
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use common::client::pipeline::Asked;
 use common::client::retry::{Awaits, modes_of};
+use common::clock::context::Context;
 use common::key::Key;
-use common::modes::{Mode, ModeTable, Resolver};
+use common::modes::{Mode, ModeTable, Resolver, Rule};
 use common::ops::compare::Conditions;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Element, Range};
@@ -18,6 +19,7 @@ use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
 use crate::cmd::data::import::flags::ImportConflictPolicy;
 use crate::cmd::data::import::skipped_sets::SkippedSets;
 use crate::formats::entries::ImportEntry;
+use crate::formats::import_warnings::shown;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 
@@ -30,12 +32,12 @@ pub(super) struct ImportTarget {
     /// have a condition, so conflicts are looked up here.
     existing_at_start: BTreeSet<Key>,
     existing: ExistingKeyLookup,
+    /// The keys of which a sibling has been sent. Further siblings must not replace that one.
+    with_sibling: BTreeSet<Key>,
     skipped: u64,
     pub(super) skipped_sets: SkippedSets,
     /// Whether the cluster can store binary keys.
     pub(super) takes_binary: bool,
-    /// Whether the cluster was created in broadcast mode, so that its modes can't be changed.
-    pub(super) has_fixed_mode: bool,
 }
 
 /// The entry that a pipelined request stores, kept for the messages about its reply.
@@ -56,7 +58,6 @@ impl ImportTarget {
         let status: Status = client.call(&Request::Status)?;
         let modes = modes_of(&status).ok_or_else(decode::contradictory)?;
         let mut existing_at_start = BTreeSet::new();
-        let has_fixed_mode = status.raft.is_none();
         let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
         for (prefix, _) in rows.filter(|_| on_conflict != ImportConflictPolicy::Overwrite) {
@@ -79,10 +80,10 @@ impl ImportTarget {
             modes,
             existing_at_start,
             existing: ExistingKeyLookup::new(prefix),
+            with_sibling: BTreeSet::new(),
             skipped: 0,
             skipped_sets: SkippedSets::default(),
             takes_binary,
-            has_fixed_mode,
         })
     }
 
@@ -106,8 +107,9 @@ impl ImportTarget {
         &mut self,
         entry: ImportEntry,
     ) -> Result<Option<(Asked, InFlightImportKey)>, CliError> {
-        let ImportEntry { line, key, value, mode, element, ttl_ms } = entry;
-        let rule = self.modes.rule_of(key.as_str());
+        let rule = self.modes.rule_of(entry.key.as_str());
+        check_mode(&entry, rule)?;
+        let ImportEntry { line, key, value, mode, element, sibling, ttl_ms } = entry;
         let is_set = rule.resolver() == Some(Resolver::Set);
         if is_set
             && self.on_conflict == ImportConflictPolicy::Skip
@@ -136,12 +138,20 @@ impl ImportTarget {
             let if_absent =
                 rule.mode() == Mode::Raft && self.on_conflict != ImportConflictPolicy::Overwrite;
             let conditions = Conditions { if_absent, ..Conditions::default() };
-            Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })
+            // A put whose context is empty has seen no value, and so replaces none.
+            let context =
+                (sibling && !self.with_sibling.insert(key.clone())).then(Context::default);
+            Request::Put(keys::Put {
+                conditions,
+                context,
+                ttl_ms,
+                ..keys::Put::new(key.clone(), value)
+            })
         } else if self.on_conflict == ImportConflictPolicy::Skip {
             self.skipped += 1;
             return Ok(None);
         } else {
-            let message = format!("line {line}, key {key}: it already exists");
+            let message = format!("line {line}, key {}: it already exists", shown(key.as_str()));
             let failure = Failure::new(ErrorCode::ConditionFailed, message);
             return Err(failure
                 .with_hint("import again with --on-conflict skip or overwrite")
@@ -153,4 +163,23 @@ impl ImportTarget {
             InFlightImportKey { line, key, mode_change },
         )))
     }
+}
+
+/// Fails if an exported key would lose data under `rule`, which its prefix has in this cluster.
+fn check_mode(entry: &ImportEntry, rule: Rule) -> Result<(), CliError> {
+    let (why, hint) = if rule == Rule::Broadcast && entry.mode.is_some_and(Mode::has_log) {
+        (
+            "it is in broadcast mode here, and would vanish at a restart of the cluster",
+            "change the mode, or accept that by removing the field `mode`: jq -c 'del(.mode)'",
+        )
+    } else if entry.sibling && rule != Rule::Causal(Resolver::Siblings) {
+        (
+            "it has siblings, and its mode here would keep only one",
+            "run distdbctl mode set PREFIX causal, or keep one line and remove its field `sibling`",
+        )
+    } else {
+        return Ok(());
+    };
+    let message = format!("line {}, key {}: {why}", entry.line, shown(entry.key.as_str()));
+    Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into())
 }

@@ -74,8 +74,9 @@ fn namespaces_of_consul_are_not_merged() {
 #[test]
 fn the_answer_of_etcds_http_gateway_is_read() {
     let input = r#"{"header":{"cluster_id":"1"},"kvs":[{"key":"YQ==","mod_revision":"2",
-        "value":"MQ==","lease":"7"}],"count":"1"}"#;
-    assert_eq!(read(input, None), "a=1|1 key (a) had leases, but no ttl_ms: they won't expire");
+        "value":"MQ==","lease":"0"}],"count":"1"}"#;
+    assert_eq!(read(input, None), "a=1");
+    assert!(read(&input.replace(r#""lease":"0""#, r#""lease":"7""#), None).contains("--partial"));
 }
 
 #[test]
@@ -233,10 +234,7 @@ fn read(input: &str, from: Option<ImportFormat>) -> String {
         let is_over = documents.next().and_then(|piece| match piece {
             DocumentSplitOutcome::Document(document) => reader.read(&document).map(|()| false),
             DocumentSplitOutcome::Nothing => Ok(false),
-            DocumentSplitOutcome::End => {
-                reader.finish();
-                Ok(true)
-            }
+            DocumentSplitOutcome::End => reader.finish().map(|()| true),
         });
         if let Err(CliError { message, hint, .. }) = is_over {
             parts.push(format!("{message}; {}", hint.unwrap_or_default()));
