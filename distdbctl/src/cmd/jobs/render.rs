@@ -78,8 +78,7 @@ struct RenderLoop<'a> {
 impl RenderLoop<'_> {
     fn once(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
         let text = self.content.fill(output).map_err(RenderError::into_cli_error)?;
-        let mode = self.content.mode();
-        Ok(match self.target.update(&text, mode, &mut self.hooks, &mut || false, output)? {
+        Ok(match self.target.update(&text, &mut self.hooks, &mut || false, output)? {
             RenderWriteOutcome::Done => CliExitCode::DONE,
             RenderWriteOutcome::ReloadFailed(exit) => exit,
             RenderWriteOutcome::Rejected(exit) => {
@@ -100,7 +99,7 @@ impl RenderLoop<'_> {
                 return Ok(signals::die_of(signal));
             }
             let has_hung_up = self.content.take_hangup(output);
-            let is_restored = self.target.restore(self.content.mode(), output);
+            let is_restored = self.target.restore(output);
             // Render even without a change if it is time for a retry. Also do the first render at
             // once if the user allows stale data. Normally it waits for the watches to start, which
             // needs a quorum.
@@ -170,7 +169,6 @@ impl RenderLoop<'_> {
         text: &[u8],
         output: &mut CliOutputStreams,
     ) -> Result<Option<String>, CliError> {
-        let mode = self.content.mode();
         let notes = CliOutputStreams::with_style(output.style());
         // Remember the answer, because a pending reload may follow a check that was stopped.
         let mut is_outdated = false;
@@ -178,7 +176,7 @@ impl RenderLoop<'_> {
             is_outdated = is_outdated || self.content.has_changed_from(Some(text), &notes);
             is_outdated
         };
-        match self.target.update(text, mode, &mut self.hooks, is_newer_waiting, output) {
+        match self.target.update(text, &mut self.hooks, is_newer_waiting, output) {
             Ok(RenderWriteOutcome::Done) => Ok(None),
             Ok(RenderWriteOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
             Ok(RenderWriteOutcome::ReloadFailed(exit)) => {

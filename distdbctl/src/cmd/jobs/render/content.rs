@@ -48,11 +48,6 @@ impl<'a> RenderContent<'a> {
         }
     }
 
-    /// Returns the permission bits of the template's file.
-    pub(super) fn mode(&self) -> u32 {
-        self.template.mode()
-    }
-
     /// Waits for a change of the keys, for a signal, or for the deadline `until`.
     pub(super) fn wait(
         &mut self,

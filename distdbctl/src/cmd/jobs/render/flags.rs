@@ -7,7 +7,7 @@ use clap::Args as ClapArgs;
 use nix::unistd::{Group, Uid, User};
 
 use crate::support::job_flags::{FirstReadFlags, shell_line};
-use crate::term::arguments::duration;
+use crate::term::arguments::{delay, duration};
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 
 #[derive(Debug, ClapArgs)]
@@ -29,7 +29,7 @@ pub(crate) struct RenderArgs {
     /// only once newer content is waiting
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) command_timeout: Option<Duration>,
-    /// The permissions of the file, such as 640
+    /// The permissions of the file, such as 640; default: those that it has, or 600
     #[arg(long, value_name = "OCTAL", value_parser = mode)]
     pub(crate) mode: Option<u32>,
     /// The owner of the file, as for chown
@@ -39,7 +39,7 @@ pub(crate) struct RenderArgs {
     #[arg(long)]
     pub(crate) once: bool,
     /// Wait until no key has changed for this long, but at most ten times as long
-    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = delay)]
     pub(crate) settle: Duration,
     #[command(flatten)]
     pub(crate) first_read: FirstReadFlags,

@@ -16,6 +16,9 @@ use crate::term::exit::CliExitCode;
 use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
+/// The mode of a new file without `--mode`. Only its owner may read it, as it may hold passwords.
+const NEW_FILE_MODE: u32 = 0o600;
+
 /// The destination of `render`: its FILE argument.
 #[derive(Debug)]
 pub(super) struct RenderOutputFile<'a> {
@@ -110,18 +113,16 @@ impl<'a> RenderOutputFile<'a> {
     }
 
     /// Writes the rendered `text` to the output, unless that is up to date or the user's `--check`
-    /// command rejects the text. Then runs the `--reload` command if a reload is pending. A new
-    /// file gets the permissions `mode`.
+    /// command rejects the text. Then runs the `--reload` command if a reload is pending.
     pub(super) fn update(
         &mut self,
         text: &[u8],
-        mode: u32,
         hooks: &mut RenderHooks<'_>,
         is_newer_waiting: NewerContentProbe<'_>,
         output: &mut CliOutputStreams,
     ) -> Result<RenderWriteOutcome, CliError> {
         let verdict = match self.kind {
-            RenderOutputFileKind::File => self.replace(text, mode, hooks, is_newer_waiting)?,
+            RenderOutputFileKind::File => self.replace(text, hooks, is_newer_waiting)?,
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => {
                 self.print(text, hooks, is_newer_waiting, output)?
             }
@@ -146,11 +147,11 @@ impl<'a> RenderOutputFile<'a> {
     ///
     /// If that command itself moved the file away, this returns `false`, so that recreating and
     /// reloading don't repeat for ever.
-    pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
+    pub(super) fn restore(&mut self, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;
         let outcome = self
-            .prepare(text, mode)
+            .prepare(text)
             .and_then(|file| if needs_reload { self.install(file) } else { file.finish() });
         match &outcome {
             Ok(()) if needs_reload => {
@@ -208,7 +209,6 @@ impl<'a> RenderOutputFile<'a> {
     fn replace(
         &self,
         text: &[u8],
-        mode: u32,
         hooks: &mut RenderHooks<'_>,
         is_newer_waiting: NewerContentProbe<'_>,
     ) -> Result<CliExitCode, CliError> {
@@ -219,7 +219,7 @@ impl<'a> RenderOutputFile<'a> {
         if fits && fs::read(path).is_ok_and(|old| old == text) {
             return Ok(CliExitCode::DONE);
         }
-        let mut file = self.prepare(text, mode)?;
+        let mut file = self.prepare(text)?;
         let verdict = self.check(&mut file, hooks, is_newer_waiting)?;
         if verdict == CliExitCode::DONE {
             self.install(file)?;
@@ -259,14 +259,14 @@ impl<'a> RenderOutputFile<'a> {
 
     /// Writes `text` to a temporary file in the output file's directory, with its final
     /// permissions.
-    fn prepare(&self, text: &[u8], mode: u32) -> Result<AtomicFile, CliError> {
+    fn prepare(&self, text: &[u8]) -> Result<AtomicFile, CliError> {
         // Start the temporary file's name with a dot. The program that uses the output may load
         // every visible file in the directory.
         let mut file = AtomicFile::begin_as(".", &self.args.file)?;
         // Write before setting the permissions, because a write may clear the setuid bit.
         file.write(text)?;
         let is_there = self.args.file.exists();
-        file.keep_rights(if is_there { self.args.rights() } else { self.seen }, mode)?;
+        file.keep_rights(if is_there { self.args.rights() } else { self.seen }, NEW_FILE_MODE)?;
         Ok(file)
     }
 

@@ -10,7 +10,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
 
-use crate::formats::template_syntax;
+use crate::formats::{excerpt, template_syntax};
+use crate::support::prefix_checks;
 use crate::term::error::CliError;
 
 /// The maximum number of missing keys that an error message lists.
@@ -197,10 +198,7 @@ impl PlainTemplate {
         for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {
                 None => vec![Default::default()],
-                Some(prefix) => values
-                    .range((Key::try_from(prefix.as_str()).map_or(Unbounded, Included), Unbounded))
-                    .map_while(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
-                    .collect(),
+                Some(prefix) => entries_of_block(prefix, values)?,
             };
             for (own_name, own_value) in turns {
                 for part in parts {
@@ -260,6 +258,27 @@ fn after_own_line<'a>(before: &[u8], after: &'a [u8]) -> Option<&'a [u8]> {
     (is_blank(&before[start..]) && is_blank(&after[..end])).then(|| &after[end..])
 }
 
+/// Returns the keys that `{{#each PREFIX}}` goes through, each without the prefix and with its
+/// value. A prefix such as `web` means the folder `web/`, and must not match only other keys.
+fn entries_of_block<'a>(
+    prefix: &str,
+    values: &'a BTreeMap<Key, Vec<u8>>,
+) -> Result<Vec<(&'a str, &'a [u8])>, CliError> {
+    let below = |prefix: String| {
+        let from = values.range((Key::try_from(&*prefix).map_or(Unbounded, Included), Unbounded));
+        from.map_while(move |(key, value)| Some((key.as_str().strip_prefix(&prefix)?, &**value)))
+    };
+    let folder = prefix_checks::folder_of(prefix);
+    let entries: Vec<_> = below(folder.clone()).collect();
+    let other = below(prefix.to_owned()).next().filter(|_| entries.is_empty());
+    let Some((rest, _)) = other else { return Ok(entries) };
+    let other = excerpt::key(&format!("{prefix}{rest}"));
+    let message = format!("#each {prefix} means {folder}, which has no keys, but {other} exists");
+    let hint =
+        format!("write {folder} if the loop may be empty, or select other keys with --jinja");
+    Err(Failure::bad_request(message).with_hint(hint).into())
+}
+
 fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
     let at = memchr::memmem::find(text, sign.as_bytes())?;
     Some((&text[..at], &text[at + sign.len()..]))
@@ -289,11 +308,11 @@ mod tests {
             (r"{{ port }} {{web/a}} \{{port}} }}", "80 {{port}} {{port}} }}"),
             ("[{{#each web/}}{{key}}={{value}}:{{port}} {{/each}}]", "[a={{port}}:80 b=2:80 ]"),
             ("x\n  {{#each web/}} \r\n  {{@key}}\n  {{/each}}\ny\n", "x\n  a\n  b\ny\n"),
-            ("{{port}} {{#each web/b}}\n{{this}}{{/each}}\n", "80 \n2\n"),
+            ("{{port}} {{#each web}}\n{{key}}{{/each}}\n", "80 \na\nb\n"),
             ("{{#each none/}}\n{{gone}}\n{{/each}}", ""),
-            ("up {{{#each webs}}server {{value}};{{/each}}}", "up {server 3;}"),
-            ("{{#each web/b}}{{{/each}}", "{"),
-            ("{{$x (y)}} {{#each $x}}{{value}}{{/each}}", "4 4"),
+            ("up {{{#each web/}}server {{key}};{{/each}}}", "up {server a;server b;}"),
+            ("{{#each web/}}{{{/each}}", "{{"),
+            ("{{$x (y)}} {{#each $x (}}{{value}}{{/each}}", "4 4"),
         ] {
             assert_eq!(filled(source).as_deref(), Ok(text), "{source}");
         }
@@ -308,6 +327,7 @@ mod tests {
             ("{{/each}}", "line 1: {{/each}} without"),
             ("{{#each a}}{{#each b}}", "line 1: blocks can't be nested"),
             ("{{#if a}}", "line 1: the only block is"),
+            ("{{#each we}}{{/each}}", "#each we means we/, which has no keys, but web/a exists"),
             ("{{}}", "line 1: "),
             ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
             ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` and `in` are not"),

@@ -25,7 +25,6 @@ const TEMPLATE_MIB_MAX: u64 = 64;
 pub(super) struct TemplateFile {
     name: String,
     language: TemplateLanguage,
-    mode: u32,
     /// Whether the template is a regular file, which `render` can reload on SIGHUP. A pipe can be
     /// read only once.
     is_file: bool,
@@ -64,7 +63,7 @@ impl TemplateFile {
         } else {
             TemplateLanguage::Plain(parse_plain(&name, &text)?)
         };
-        Ok(Self { name, language, mode: own.mode() & 0o777, is_file: own.is_file() })
+        Ok(Self { name, language, is_file: own.is_file() })
     }
 
     /// Reloads the template from its file. On an error, the previous template stays in use.
@@ -79,11 +78,6 @@ impl TemplateFile {
         }
         *self = Self::load(args, output)?;
         Ok(())
-    }
-
-    /// Returns the permission bits of the template's file.
-    pub(super) fn mode(&self) -> u32 {
-        self.mode
     }
 
     /// Returns the keys and prefixes that the template names. The list is empty for a Jinja
