@@ -126,15 +126,12 @@ lease_of() {
     [ -z "$output" ]
 }
 
-@test "backup export without a path writes a backup to the file export" {
+@test "backup export without a path writes no file" {
     expect 2 ctl backup export --prefix app/
+    expect 2 ctl backup export
     [ ! -e export ]
-    puts 'a 1'
-    expect 0 ctl backup export
-    [[ -z $output && $stderr == *./export* ]]
-    puts 'a 2'
-    ctl backup export --no-history
-    ctl backup export export | cmp - <(ctl export)
+    ctl snapshot save export
+    ctl backup verify ./export
 }
 
 @test "import stores nothing behind a conflict" {

@@ -68,7 +68,7 @@ impl ArgsError {
 /// Parses a distdbctl command line. If the line is that of another tool, such as etcdctl, this
 /// replaces `words` with their translation, and parses that.
 pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, ArgsError> {
-    let own = parse(words).or_else(|error| parse_backup_to_file_named_export(words).ok_or(error));
+    let own = parse(words);
     let is_understood = match &own {
         Ok(CliArgs { command: Command::Help(_), .. }) => !translation::has_false_help(words),
         Ok(_) => true,
@@ -97,21 +97,6 @@ fn missing_group_error(error: &clap::Error, words: &[OsString]) -> Option<CliErr
         Vec::from_iter(groups.map(|group| format!("distdbctl {} {name}", group.get_name())));
     let hint = (!meant.is_empty()).then(|| format!("use: {}", meant.join(", or ")))?;
     Some(CliError::usage(format!("unrecognized subcommand '{name}'")).with_hint(hint))
-}
-
-/// Parses `backup export` without a path as "write a backup to the file `./export`", which is what
-/// it meant in version 0.3.0.
-fn parse_backup_to_file_named_export(words: &[OsString]) -> Option<CliArgs> {
-    const FILE: &str = "./export";
-    let backup = words.iter().position(|word| word == "backup")?;
-    (backup..words.len()).filter(|at| words[*at] == "export").find_map(|at| {
-        let mut words = words.to_vec();
-        words[at] = FILE.into();
-        let mut args = parse(&words).ok()?;
-        args.warnings.push(format!("this writes a backup to {FILE}; to read one, add its path"));
-        let Command::Backup(backup) = &args.command else { return None };
-        (backup.look.is_none() && backup.file == Some(FILE.into())).then_some(args)
-    })
 }
 
 /// Parses a command line without translating it. `Err` is a usage mistake, or the version text.

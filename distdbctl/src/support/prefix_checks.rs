@@ -57,7 +57,9 @@ impl<'a> NeighbourSearch<'a> {
         let mut search =
             Self { prefix, has_own_folder: false, in_other_folder: None, beside: None };
         if lacks_separator(prefix) {
-            keys.into_iter().for_each(|key| search.add(key));
+            for key in keys {
+                search.add(key);
+            }
         }
         search
     }
@@ -143,7 +145,9 @@ impl<'a> NeighbourSearch<'a> {
         scan.keys_only = true;
         scan.read = read;
         client.pages(Request::Scan(scan), |_, page: Page| {
-            page.items.iter().for_each(|item| self.add(&item.key));
+            for item in &page.items {
+                self.add(&item.key);
+            }
             Ok(())
         })
     }

@@ -150,7 +150,7 @@ fn a_plain_put_is_read_as_any_other() {
     let mut reader = CommandParser::new();
     let words = || ["put", "k", "v w"].map(OsString::from).to_vec();
     let short = reader.read(words()).unwrap();
-    let long = reader.parse_with_clap(words()).unwrap();
+    let long = reader.parse_with_clap(&words()).unwrap();
     assert_eq!(format!("{short:?}"), format!("{long:?}"));
 }
 

@@ -15,6 +15,7 @@ use common::ops::reply::{self, Item};
 use common::ops::request::Request;
 
 use crate::cmd::config::history::log;
+use crate::formats::excerpt;
 use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
 use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
@@ -188,6 +189,7 @@ fn revert_key(
             refuse_prefix(client, key, at)?;
             let advice =
                 how_to_undo(client, key).map(|hint| format!("; {hint}")).unwrap_or_default();
+            let key = excerpt::key(key.as_str());
             Some(format!("nothing to change: {key} does not exist, and did not exist then{advice}"))
         }
     };

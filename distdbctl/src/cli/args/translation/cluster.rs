@@ -187,7 +187,11 @@ pub(super) fn update_member(_: &mut RewritableCommandLine) -> CliTranslationResu
 pub(super) fn save(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["-stale"], "--stale");
     let [file] = line.operands.as_mut_slice() else { return Err(CliTranslationError::Unknown) };
-    if ["show", "verify"].into_iter().chain(BACKUP_VERBS.split(' ')).any(|verb| file == verb) {
+    if ["show", "verify", "export"]
+        .into_iter()
+        .chain(BACKUP_VERBS.split(' '))
+        .any(|verb| file == verb)
+    {
         *file = [OsStr::new("."), file].join(OsStr::new("/"));
     }
     Ok(())
