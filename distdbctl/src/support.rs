@@ -12,7 +12,6 @@ pub(crate) mod operands;
 pub(crate) mod pipeline;
 pub(crate) mod prefix_checks;
 pub(crate) mod prefix_update;
-pub(crate) mod prefix_warnings;
 pub(crate) mod prepared_request;
 pub(crate) mod printing;
 pub(crate) mod ranges;

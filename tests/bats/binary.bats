@@ -55,8 +55,6 @@ long_keys() {
     [ "$output" = 2 ]
     omits 1 2 diff 1
     omits 0 2 history --prefix p/
-    omits 0 2 export p/ --format env
-    omits 0 2 exec p/ -- printenv a b
     omits 0 2 watch --prefix p/ --from 1 --count 2
     [ "$output" = $'put\tp/a\tv\nput\tp/b\tv' ]
     echo '{{ keys("p/") | length }}' >template

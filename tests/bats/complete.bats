@@ -14,6 +14,21 @@ puts() {
     printf 'put %s\n' "$@" | ctl batch >/dev/null
 }
 
+@test "the output of a failed command changes nothing" {
+    ctl put k old
+    for command in 'put k' 'put k -' 'put k --keep-lease' 'queue push q' 'conflicts resolve k' \
+        import 'import --from env --partial' txn 'apply - app/ --from yaml'; do
+        read -ra words <<<"$command"
+        expect 65 ctl "${words[@]}" < <(false)
+        expect 65 ctl -q "${words[@]}" </dev/null
+    done
+    expect 65 ctl txn ''
+    [ "$(ctl list)" = $'k\told' ]
+    ctl put k ''
+    holds node1 k ''
+    ctl import <<<'{"end":true,"lines":0}'
+}
+
 @test "put without a value does not store the rest of a loop's file" {
     printf '%s\n' 'a 1' b 'c 3' >pairs
     while read -ra pair; do
@@ -35,6 +50,109 @@ puts() {
     ctl put a -- @file
     puts 'b -- @file' 'c @channel'
     [ "$(ctl list --values)" = $'@file\n@file\n@channel' ]
+}
+
+@test "an export of nothing is marked complete only without a prefix" {
+    [ "$(ctl export)" = '{"end":true,"lines":0}' ]
+    ctl put app/k v
+    ctl backup saved
+    for command in 'export ap/' 'export ap/ --format env' 'backup export saved --prefix ap/'; do
+        read -ra words <<<"$command"
+        expect 1 ctl "${words[@]}"
+        [[ -z $output && $stderr == *'"ap/"'* ]]
+    done
+}
+
+@test "export writes every sibling, and import restores them in their order" {
+    ctl mode set seat/ causal
+    for value in carol $'\xff' alice; do ctl put seat/7 "$value" --context ''; done
+    ctl put seat/8 bob
+    ctl export >keys
+    ctl backup saved
+    ctl backup export saved >saved-keys
+    values() { ctl get seat/7 --siblings | cut -f 1 | sort; }
+    before=$(values)
+    [ "$(wc -l <<<"$before")" = 3 ]
+    for file in keys saved-keys; do
+        ctl delete --prefix seat/
+        ctl --session session import $file
+        [[ $(values) == "$before" && $(ctl get seat/7) == alice ]]
+        ctl put seat/7 later
+        ctl import $file --on-conflict skip
+        holds node1 seat/7 later
+        ctl import $file --on-conflict overwrite
+        [ "$(values)" = "$before" ]
+    done
+    expect 65 ctl import keys --prefix raft/
+    [[ $stderr == *'mode set'* && $(ctl list raft/ --count) == 0 ]]
+}
+
+@test "import makes no leased key permanent" {
+    ctl put alive/web1 up --ttl 1h
+    ctl put port 80
+    ctl list -o json >listed
+    echo '{"kvs":[{"key":"cG9ydA==","value":"ODA="},{"key":"YQ==","value":"MQ==","lease":7}]}' >etcd
+    for file in listed etcd; do
+        ctl delete --all
+        expect 65 ctl import $file
+        [[ $stderr == *--partial* && $(ctl list --count) == 0 ]]
+        ctl import $file --partial
+        [ "$(ctl list)" = $'port\t80' ]
+    done
+}
+
+@test "import moves no durable key into broadcast mode, unless its mode is removed" {
+    ctl mode set cache/ broadcast
+    for from in raft causal; do
+        expect 65 ctl import <<<'{"key":"cache/k","mode":"'$from'","value":"v"}'
+        [[ $stderr == *'del(.mode)'* && $(ctl list --count) == 0 ]]
+    done
+    ctl put k v
+    ctl export | jq -c 'del(.mode)' | ctl import --prefix cache/
+    ctl export cache/ | ctl import --on-conflict overwrite
+    holds node1 cache/k v
+}
+
+@test "exec runs its command with all keys of the folder, or not at all" {
+    puts 'app/PORT 80' 'app/2FA on' "app/ ''" 'app-staging/PORT 81' 'dbHOST h'
+    [ "$(ctl exec app -- env | grep -E 'PORT=|2FA=' | sort)" = $'2FA=on\nPORT=80' ]
+    expect 2 ctl exec '' -- touch ran
+    for prefix in none/ db; do
+        expect 1 ctl exec $prefix -- touch ran
+        expect 1 ctl exec $prefix --restart --rollout r -- touch ran
+    done
+    for key in app/PATH 'app/a b' 'app/a\x00'; do
+        ctl put --binary "$key" x
+        expect 65 ctl exec app/ -- touch ran
+        expect 65 ctl exec app/ --restart -- touch ran
+        ctl delete --binary "$key"
+    done
+    [ ! -e ran ]
+    expect 65 ctl export app --format env
+    ctl delete app/2FA
+    [ "$(ctl export app --format env)" = PORT=80 ]
+}
+
+@test "a running exec --restart keeps its variables while a key can't be one" {
+    ctl put app/PORT 80
+    # shellcheck disable=SC2016  # The inner shell expands it.
+    background "$bin/distdbctl" exec app --restart -- \
+        sh -c 'echo "$PORT" >>ports; exec tail -f /dev/null' 2>said
+    eventually test -s ports
+    ctl txn 'put app/PORT 81; put app/PATH /x'
+    eventually grep -q 'PATH.*keeps its old variables' said
+    ctl txn 'put app/PORT 82; delete app/PATH'
+    eventually grep -q 82 ports
+    [ "$(<ports)" = $'80\n82' ]
+}
+
+@test "a loop of a template goes through its folder" {
+    puts 'services/web/a 1' 'services/web-admin/b 2'
+    echo '{{#each services/web}}{{key}}={{value}};{{/each}}{{#each none}}x{{/each}}' >template
+    [ "$(ctl render template - --once)" = 'a=1;' ]
+    ctl delete services/web/a
+    expect 65 ctl render template - --once
+    [[ -z $output && $stderr == *services/web-admin/b* ]]
 }
 
 @test "watch of a key that ends in a slash watches the prefix" {

@@ -11,11 +11,16 @@ prepare() {
     export DISTDB_NODE=node1
 }
 
-@test "exec passes values as text, and reports keys that it leaves out" {
-    printf 'put app/%s\n' "db/host '\$(x) y'" 'PATH /none' 'ld-preload x' '1st x' | ctl batch
-    expect 9 ctl exec app/ --upper -- sh -c 'cat; echo "$DB_HOST ${LD_PRELOAD-} $PATH"; exit 9' <<<input
-    [[ $output == $'input\n$(x) y  '"$PATH" && $stderr == *app/1st*'--allow PATH'*LD_PRELOAD* ]]
+@test "exec passes values as text, and refuses keys that would be left out" {
+    ctl put app/db/host '$(x) y'
+    expect 9 ctl exec app/ --upper -- sh -c 'cat; echo "$DB_HOST"; exit 9' <<<input
+    [ "$output" = $'input\n$(x) y' ]
+    ctl put app/ld-preload x
+    expect 65 ctl exec app/ --upper -- true
+    [[ $stderr == *'--allow LD_PRELOAD' ]]
+    ctl put app/PATH /none
     [ "$(ctl exec app/ --allow PATH -- /bin/sh -c 'echo "$PATH"')" = /none ]
+    ctl delete app/PATH
     expect 127 ctl exec app/ -- no-such-program
     ctl put app/db_host other
     expect 65 ctl exec app/ -- true
@@ -34,7 +39,7 @@ prepare() {
     ctl put app/A-B 2
     eventually grep -q 'both set A_B' said
     ctl delete --prefix app/
-    eventually grep -q 'no variables are left' said
+    eventually grep -q 'no key has the prefix.*keeps its old variables' said
     ctl put app/A_B 3
     eventually has_lines runs 2
     grep -q 'did not end within --kill-after' said
@@ -109,18 +114,24 @@ prepare() {
         names+=$'\n'$(zsh -fc 'print -l ${(k)parameters}')
     fi
     value='path[$(: >ran)1]'
-    grep -E '^[A-Za-z][A-Za-z_]*$' <<<"$names"$'\nERRNO\nPLAIN' | sort -u | sed "s|.*|put a/& '$value'|" | ctl batch >/dev/null
-    expect 0 ctl export a/ --format env
-    [[ $stderr == *'OPTIND is left out'* && $output == *"PLAIN='$value'"* ]]
+    mapfile -t names < <(grep -E '^[A-Za-z][A-Za-z_]*$' <<<"$names"$'\nERRNO\nPLAIN' | sort -u)
+    for name in "${names[@]}"; do echo "put a/$name/$name '$value'"; done | ctl batch >/dev/null
+    output=$(for name in "${names[@]}"; do ctl export "a/$name/" --format env 2>>refused || true; done)
+    [[ $(<refused) == *'--allow OPTIND'* && $output == *"PLAIN='$value'"* ]]
     # An assignment to a read-only variable ends a shell, so each line gets its own.
     for shell in "${shells[@]}"; do
         "$shell" -c 'while read -r line; do (eval "$line"); done' <<<"$output" 2>/dev/null || true
         [ ! -e ran ]
     done
     printf 'put b/%s\n' 'UID 1000' 'RANDOM OTHER' 'PROMPT costs\ $5' | ctl batch
-    [ "$(ctl export b/ --format env)" = $'PROMPT=\'costs $5\'\nUID=1000' ]
-    ctl export b/ --format env --allow RANDOM | grep -x RANDOM=OTHER
+    expect 65 ctl export b/ --format env
+    [ "$(ctl export b/ --format env --allow RANDOM)" = $'PROMPT=\'costs $5\'\nRANDOM=OTHER\nUID=1000' ]
     [ "$(ctl exec b/ -- printenv RANDOM)" = OTHER ]
     printf 'put c/%s\n' 'PERIOD daily' 'BAUD X' 'X 1' "TMOUT '$value'" | ctl batch
+    for name in BAUD TMOUT; do
+        expect 65 ctl export c/ --format env
+        [[ $stderr == *"--allow $name" ]]
+        ctl delete c/$name
+    done
     [ "$(ctl export c/ --format env)" = $'PERIOD=daily\nX=1' ]
 }

@@ -20,7 +20,63 @@ prepare() {
     [ "$(ctl revert --prefix app/ "$good")" = $'~\tapp/a\n+\tapp/b\n-\tapp/c' ]
 }
 
+@test "off a terminal, no message repeats a value or what follows = in a key" {
+    ctl put stored tiger
+    ctl put app/password=tiger 1
+    touch tiger.json
+    while read -r line; do
+        for format in text json; do
+            run bash -c "$bin/distdbctl -o $format $line" </dev/null
+            [[ -n $output && $output != *tiger* ]] || { echo "$line: $output" && false; }
+        done
+        run ctl batch <<<"$line"
+        [[ $output != *tiger* ]] || { echo "batch $line: $output" && false; }
+    done <<'END'
+put password=tiger
+put password=tiger x --if-exists
+put password=tiger --keep-value
+put "password=tiger's" x --lease 1
+put password = tiger
+put k big tiger
+put k -- tiger extra
+put k tiger --endpoints=localhost:2379
+put k v --if-value tiger
+put k tiger.json
+put k @tiger.json
+put password=tiger --endpoints=localhost:2379
+kv put k tiger -flags=1
+queue push q big tiger
+rm k --with-value tiger
+add stored tiger tiger
+incr stored
+get 'password=tiger*'
+revert password=tiger 1
+txn 'put k big tiger'
+txn 'put k "big" "tiger"'
+txn 'put k=tiger'
+txn 'if number(stored) > 1 then get k end'
+txn '{"then":[{"op":"put","key":"k","value":["tiger"]}]}'
+txn '{"then":"tiger"}'
+exec app/ -- true
+export app/ --format env
+END
+}
+
 @test "on a terminal, a suggestion keeps a plain value" {
     run script -qec "$bin/distdbctl put k two words" /dev/null
     [[ $output == *"put k 'two words'"* ]]
+}
+
+@test "render creates a private file, and keeps the mode of one that exists" {
+    ctl put password tiger
+    echo '{{password}}' >template
+    chmod 644 template
+    (umask 0 && ctl render template new --once)
+    ctl render template wanted --once --mode 640
+    install -m 664 /dev/null old
+    background "$bin/distdbctl" render template old
+    eventually grep -q tiger old
+    rm old
+    eventually grep -q tiger old
+    [ "$(stat -c %a new wanted old)" = $'600\n640\n664' ]
 }

@@ -30,7 +30,7 @@ prepare() {
     [ "$(ctl list rollout/web/ --keys | grep -v /units/)" = rollout/web/good ]
     # A key that gives no variable needs no turn.
     ctl put app/PATH /none
-    all_say 'PATH is protected' a b c
+    all_say 'PATH, which is protected' a b c
     has_lines runs 7
 }
 

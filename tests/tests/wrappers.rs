@@ -36,7 +36,7 @@ const WRAPPERS: &[Wrapper] = &[
         line: "distdbctl queue take $NAME --ttl $TTL -- $1",
     },
     Wrapper { name: "register", before: "", line: "distdbctl register $NAME v -- $1" },
-    Wrapper { name: "exec", before: "", line: "distdbctl exec k --restart -q -- $1" },
+    Wrapper { name: "exec", before: "", line: "distdbctl exec app/ --restart -q -- $1" },
     Wrapper { name: "watch", before: "", line: "distdbctl watch k --initial --count 1 -- $1" },
     Wrapper {
         name: "reload",
@@ -54,6 +54,7 @@ const WRAPPERS: &[Wrapper] = &[
 fn each_wrapper_is_as_transparent_as_flock() {
     let cluster = LocalCluster::start(1, Mode::Raft);
     cluster.client(0).put("k", "v").expect("the node is ready");
+    cluster.client(0).put("app/A", "v").expect("the node is ready");
     let socket = &cluster.socket(0);
     let has_containers = has_containers();
     thread::scope(|scope| {

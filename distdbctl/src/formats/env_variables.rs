@@ -8,8 +8,8 @@ use clap::Args as ClapArgs;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 
+use crate::formats::excerpt;
 use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 /// The variables that a key may set only with `--allow`, because they would let the key's writer
 /// choose what code runs. A trailing `*` matches any suffix.
@@ -32,11 +32,11 @@ const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE 
 ///
 /// Ordinary programs use these names too, so a harmless value such as `PERIOD=daily` is exported.
 /// But if the file also defines a variable `daily`, zsh would evaluate that as well. `PERIOD` is
-/// then omitted from the file.
+/// then refused.
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
 /// Variables that an interactive shell expands when it shows a prompt or message. A value such as
-/// `$(cmd)` could run a command, so it is omitted from a .env file.
+/// `$(cmd)` could run a command, so it is refused for a .env file.
 const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
     PS3 RPROMPT RPROMPT2 RPS1 RPS2 SPROMPT";
 
@@ -54,29 +54,27 @@ pub(crate) struct EnvNamingFlags {
 }
 
 impl EnvNamingFlags {
-    /// Converts keys, which must all begin with `prefix`, to variables. A key whose name is invalid
-    /// or protected is skipped with a warning.
+    /// Converts keys, which must all begin with `prefix`, to variables. Fails if any key can't be a
+    /// variable, or if a prefix has no keys, so that no program runs with settings missing.
     pub(crate) fn variables(
         &self,
         prefix: &str,
         values: &BTreeMap<Key, Vec<u8>>,
-        output: &CliOutputStreams,
     ) -> Result<BTreeMap<String, OsString>, CliError> {
-        if values.is_empty() {
-            output.note(&format!("warning: no key has the prefix {prefix:?}"));
-        }
+        // An empty key such as `app/` only marks a folder, as in Consul and etcd's version 2.
+        let is_marker = |key: &Key, value: &[u8]| key.as_str() == prefix && value.is_empty();
         let mut keys = BTreeMap::new();
-        for (key, value) in values {
-            match self.name(key.as_str().strip_prefix(prefix).unwrap_or_default()) {
-                Err(why) => output.note(&format!("warning: {key} is left out: {why}")),
-                Ok(name) => {
-                    check_value(key, &name, value)?;
-                    if let Some(other) = keys.insert(name.clone(), key) {
-                        let message = format!("{other} and {key} would both set {name}");
-                        return Err(Failure::bad_request(message).with_hint("rename one").into());
-                    }
-                }
+        for (key, value) in values.iter().filter(|(key, value)| !is_marker(key, value)) {
+            let name = self.name(key, prefix)?;
+            check_value(key, &name, value)?;
+            if let Some(other) = keys.insert(name.clone(), key) {
+                let message = format!("{other} and {key} would both set {name}");
+                return Err(Failure::bad_request(message).with_hint("rename one").into());
             }
+        }
+        if keys.is_empty() && !prefix.is_empty() {
+            let message = format!("no key has the prefix {prefix:?}");
+            return Err(Failure::new(ErrorCode::NotFound, message).into());
         }
         Ok(keys
             .into_iter()
@@ -84,46 +82,53 @@ impl EnvNamingFlags {
             .collect())
     }
 
-    /// Formats variables as a .env file. A value that could make a shell run a command is skipped
-    /// with a warning, unless `--allow` names its variable.
+    /// Formats variables as a .env file. Fails if a shell could not read a name, or if a value could
+    /// make it run a command and `--allow` does not name that variable.
     pub(crate) fn to_file(
         &self,
-        mut variables: BTreeMap<String, OsString>,
-        output: &CliOutputStreams,
+        variables: &BTreeMap<String, OsString>,
     ) -> Result<String, CliError> {
         let names = BTreeSet::from_iter(variables.keys().cloned());
-        variables.retain(|name, value| {
-            let is_kept =
-                self.allow.contains(name) || !may_run(name, &value.to_string_lossy(), &names);
-            if !is_kept {
-                output.note(&format!(
-                    "warning: {name} is left out: a shell would evaluate its value; to set it, add \
-                     --allow {name}"
-                ));
+        for (name, value) in variables {
+            if name.starts_with(|c: char| c.is_ascii_digit()) {
+                let failure =
+                    Failure::bad_request(format!("a shell can't set the variable {name}"));
+                return Err(failure.with_hint("rename its key, or use distdbctl exec").into());
             }
-            is_kept
-        });
-        quoted_lines(&variables)
+            if !self.allow.contains(name) && may_run(name, &value.to_string_lossy(), &names) {
+                let failure =
+                    Failure::bad_request(format!("a shell would evaluate the value of {name}"));
+                return Err(failure
+                    .with_hint(format!("if you trust it, add --allow {name}"))
+                    .into());
+            }
+        }
+        quoted_lines(variables)
     }
 
-    fn name(&self, rest: &str) -> Result<String, String> {
-        if rest.starts_with('/') {
-            return Err("the prefix lacks its final /".to_owned());
-        }
+    fn name(&self, key: &Key, prefix: &str) -> Result<String, Failure> {
+        let rest = key.as_str().strip_prefix(prefix).unwrap_or_default();
         let name = rest.replace(['/', '-', '.'], "_");
         let name = if self.upper { name.to_ascii_uppercase() } else { name };
-        let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        let is_valid =
+            !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let matches = |pattern: &str| {
             pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
         };
-        if !is_valid {
-            Err(format!("{name:?} can't be the name of a variable"))
+        let key = excerpt::key(key.as_str());
+        let (why, hint) = if rest.starts_with('/') {
+            ("has a slash right after the prefix".to_owned(), "add it to the prefix".to_owned())
+        } else if !is_valid {
+            ("gives no valid name for a variable".to_owned(), "rename or move it".to_owned())
         } else if PROTECTED.split(' ').any(matches) && !self.allow.contains(&name) {
-            Err(format!("{name} is protected; to set it, add --allow {name}"))
+            (
+                format!("would set {name}, which is protected"),
+                format!("move it, or add --allow {name}"),
+            )
         } else {
-            Ok(name)
-        }
+            return Ok(name);
+        };
+        Err(Failure::bad_request(format!("{key} {why}")).with_hint(hint))
     }
 }
 

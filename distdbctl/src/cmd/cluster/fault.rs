@@ -102,7 +102,7 @@ pub(crate) fn offset(text: &str) -> Result<i64, String> {
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
     let wrong = "expected a duration with an optional sign, such as 1h, -1h or 0s";
-    let length = duration_or_zero(length)?;
+    let length = duration_or_zero(length).map_err(|why| format!("{wrong}: {why}"))?;
     let ms = i64::try_from(length.as_millis()).map_err(|_| wrong)?;
     Ok(if is_negative { -ms } else { ms })
 }

@@ -20,7 +20,7 @@ use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
 use crate::support::operands::RequiredPrefix;
-use crate::support::prefix_warnings;
+use crate::support::{binary_keys, prefix_checks};
 use crate::term::arguments::{duration, duration_or_zero};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
@@ -75,7 +75,11 @@ pub(crate) fn exec(
     args: &ExecArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let prefix = args.prefix.read()?;
+    let prefix = prefix_checks::folder_of(&args.prefix.read()?);
+    if prefix.is_empty() {
+        return Err(CliError::usage("an empty prefix would hand every key to the command")
+            .with_hint("name a prefix, such as app/"));
+    }
     let program = &args.command[0];
     inherited::keep_for_command();
     if args.restart {
@@ -83,12 +87,11 @@ pub(crate) fn exec(
     }
     let connect = if args.rollout.is_some() { CliNodeClient::lasting } else { CliNodeClient::new };
     let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read)?;
-    snapshot.note_omitted(output);
-    prefix_warnings::if_ambiguous(&prefix, snapshot.values().keys(), output);
+    binary_keys::refuse_as_variables(snapshot.client(), &prefix)?;
     if let Some(name) = &args.rollout {
         return rollout::run(globals, args, name, &prefix, snapshot, output);
     }
-    let variables = args.naming.variables(&prefix, snapshot.values(), output)?;
+    let variables = args.naming.variables(&prefix, snapshot.values())?;
     if !args.restart {
         drop(snapshot);
         globals.logins.give_up();
@@ -108,7 +111,7 @@ pub(crate) fn exec(
     // Returns the new environment variables if the keys have changed. If the command could not use
     // them, it prints a warning and returns `None`, so that the command keeps running.
     let take_update = |command: &RestartableCommand<'_>| {
-        let new = args.naming.variables(&prefix, &updates.take()?, output);
+        let new = args.naming.variables(&prefix, &updates.take()?);
         let new = command::usable(new).and_then(|new| command.check_start(&new).map(|()| new));
         new.inspect_err(|why| output.note(&format!("{why}; {}", command::KEPT))).ok()
     };

@@ -30,8 +30,6 @@ use crate::support::rollout::source::{LockStatus, RolloutSource};
 use crate::support::rollout::{self, UNITS};
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 use crate::term::{answer, arguments};
 
 /// The timeout of the test requests that check the user's permissions for a rollout. It can be
@@ -107,11 +105,10 @@ impl RolloutStore {
             .map_or(Ok(()), Err)
     }
 
-    /// Converts keys into environment variables, with a warning for each key that is omitted.
-    pub(crate) fn variables(
+    /// Converts keys into environment variables.
+    fn variables(
         &self,
         values: &BTreeMap<Key, Vec<u8>>,
-        output: &CliOutputStreams,
     ) -> Result<BTreeMap<String, OsString>, CliError> {
         let Some(naming) = &self.naming else {
             let variable = |(key, value): (&Key, &Vec<u8>)| {
@@ -119,7 +116,7 @@ impl RolloutStore {
             };
             return Ok(values.iter().map(variable).collect());
         };
-        naming.variables(&self.prefix, values, output)
+        naming.variables(&self.prefix, values)
     }
 
     /// Reads the crash count that an earlier `exec --rollout` process on this host has stored for
@@ -209,8 +206,7 @@ impl RolloutSource for RolloutStore {
         let written_at = items.iter().map(|item| item.mod_revision).max().unwrap_or(0);
         let values = items.iter().map(|item| Ok((item.key.clone(), answer::of(item)?)));
         let values = values.collect::<Result<_, CliError>>()?;
-        let silent = CliOutputStreams::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
-        let variables = self.variables(&values, &silent);
+        let variables = self.variables(&values);
         let prefix = self.prefix.clone();
         Ok(PrefixState { prefix, revision, written_at, values, variables })
     }

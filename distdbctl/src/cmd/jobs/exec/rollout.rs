@@ -139,7 +139,7 @@ pub(super) fn run(
     }
     store.check_permissions()?;
     let changes = KeyChangeWatcher::new(globals, store.to_watch()?)?;
-    let variables = store.variables(&own.values, output)?;
+    let variables = own.variables.clone()?;
     let lock_name = store.key("lock")?;
     let crash_key = store.crash_key()?;
     let client = store.client().another();
@@ -154,9 +154,7 @@ pub(super) fn run(
     let server = RequestServer {
         store: store.into_linearizable(),
         observer,
-        warned_of: own.to_record(),
         has_reconnected: Arc::clone(&has_reconnected),
-        style,
     };
     let (requests, replies) = server.start(&bell);
     let driver = RolloutDriver {

@@ -29,7 +29,7 @@ use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::{self, LockSpec};
 use crate::support::operands;
 use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::records::{CrashCount, HostCrashes, RolloutRecord};
+use crate::support::rollout::records::{CrashCount, HostCrashes};
 use crate::support::rollout::store::RolloutStore;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
@@ -103,11 +103,7 @@ pub(super) fn watch(
 pub(super) struct RequestServer {
     pub(super) store: RolloutStore,
     pub(super) observer: RolloutObserver,
-    /// The version of the settings that was last read. Warnings about keys that can't become
-    /// environment variables are printed only when this version changes, so that they don't repeat.
-    pub(super) warned_of: RolloutRecord,
     pub(super) has_reconnected: Arc<AtomicBool>,
-    pub(super) style: StderrMessageStyle,
 }
 
 impl RequestServer {
@@ -130,15 +126,7 @@ impl RequestServer {
         if self.has_reconnected.swap(false, Ordering::SeqCst) {
             self.observer.forget_states();
         }
-        let reply = request.execute(&mut self.observer, &mut self.store, RolloutStore::replace)?;
-        if let StoreReply::View(view) = &reply {
-            if !view.current.is_unchanged_since(&self.warned_of) {
-                let output = CliOutputStreams::with_style(self.style);
-                let _ = self.store.variables(&view.current.values, &output);
-            }
-            self.warned_of = view.current.to_record();
-        }
-        Ok(reply)
+        request.execute(&mut self.observer, &mut self.store, RolloutStore::replace)
     }
 }
 
