@@ -24,12 +24,13 @@ has_other() {
     [ -s other ] && [ "$(ps -o comm= -p "$(<other)")" = tail ] && helpers+=("$(<other)")
 }
 
-# interrupt ARGUMENTS...: stops a distdbctl once its command has created the file `began`.
+# interrupt ARGUMENTS...: stops a distdbctl with $signal or TERM, once its command has created the file
+# `began`.
 interrupt() {
     rm -f began
     job "$@"
     eventually test -e began
-    kill "$helper"
+    kill "-${signal:-TERM}" "$helper"
     end_of "$helper"
 }
 
@@ -42,10 +43,21 @@ interrupt() {
     [ "$output" = item ]
 }
 
+@test "a worker repeats an item whose job has exited with 0 on SIGHUP" {
+    ctl queue push jobs item
+    job queue take jobs --loop --tries 1 -- bash -c '[ ! -e began ] || exec cat >taken
+        trap "exit 0" HUP; touch began; while :; do read -rt 0.02 <>never; done'
+    eventually test -e began
+    kill -HUP "$helper"
+    eventually grep -qsx item taken
+}
+
 @test "once records no period if its job is stopped and exits with 0, or during its leftovers" {
     interrupt once n --per 1d -- sh -c "$TRAPS"
     grep -q 'n was interrupted' said
     interrupt once n --per 1d -- sh -c '(while kill -0 $$; do :; done; touch began; tail -f never) &'
+    signal=HUP interrupt once n --per 1d -- bash -c 'trap "exit 0" HUP; touch began
+        while :; do read -rt 0.02 <>never; done'
     expect 0 ctl once n --per 1d -- echo ran
     [ "$output" = ran ]
 }
@@ -112,6 +124,7 @@ interrupt() {
         touch go
         eval "$stop"
         end_of "$helper"
+        [[ $code == 143 || $code == 6 ]]
         is_dead "$(<pid-a)"
         is_dead "$(<pid-daemon)"
     done
@@ -151,7 +164,8 @@ END
 
 @test "a trap runs although its foreground child reads a pipe that a stop does not close by itself" {
     for child in './server a < <(tail -f never)' 'tail -f never | ./server a' \
-        'flock file ./server a | cat' 'exec 5<>never; ./server a <&5'; do
+        'flock file ./server a | cat' 'exec 5<>never; ./server a <&5' \
+        'exec 5<>never; ./server a <never 5>&-' 'output=$(flock file ./server a)'; do
         wrap 'lock l' -- bash -c "trap 'exit 5' TERM; $child"
         eventually test -s pid-a
         touch go
@@ -160,6 +174,20 @@ END
         [ "$code" = 5 ]
         has_got a TERM
     done
+}
+
+@test "a trap runs below make, before the script's next command" {
+    printf '#!/bin/sh\ntrap "touch cleaned; exit" TERM; ./server a; touch next\n' >script
+    chmod +x script
+    printf 'all:\n\t./script\n' >Makefile
+    wrap 'lock l' -- env -u MAKEFLAGS make
+    eventually test -s pid-a
+    touch go
+    kill "$wrapper"
+    eventually test -e cleaned
+    end_of "$helper"
+    [ ! -e next ]
+    has_got a TERM
 }
 
 @test "a restart waits 90 s by default" {

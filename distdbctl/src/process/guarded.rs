@@ -17,6 +17,7 @@ use crate::process::boottime::BootClockInstant;
 use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
 use crate::process::helper::{ChildSetup, descendants, not_run};
 use crate::process::run::{RunInstruction, RunSettings, UserCommand};
+use crate::process::signal_number::SignalNumber;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines, notices};
 use crate::process::tree::ProcessTree;
@@ -81,7 +82,9 @@ pub(crate) struct GuardedCommand {
     /// running.
     early_exit: Option<CliExitCode>,
     has_confirmed_end: bool,
-    is_stop_requested: bool,
+    is_interrupted: bool,
+    /// The signal that has begun a stop after a job's command had ended by itself.
+    leftovers_stopped_by: Option<SignalNumber>,
     /// The names of the processes that still ran when the guard was gone, despite SIGKILL.
     survivors: Option<String>,
     end: Option<RunEnd>,
@@ -137,7 +140,8 @@ impl GuardedCommand {
             bystanders,
             early_exit: None,
             has_confirmed_end: false,
-            is_stop_requested: false,
+            is_interrupted: false,
+            leftovers_stopped_by: None,
             survivors: None,
             end: None,
             style,
@@ -199,9 +203,10 @@ impl GuardedCommand {
         self.early_exit.or(self.end.map(of_run))
     }
 
-    /// Whether a signal has requested a stop before the run's end was seen.
-    pub(crate) fn is_stop_requested(&self) -> bool {
-        self.is_stop_requested
+    /// Whether a terminating signal has arrived before the run's end was seen. That includes a SIGHUP
+    /// that begins no stop, because a script's trap for it usually exits.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.is_interrupted
     }
 
     /// Returns the names of the processes that SIGKILL has not ended, once the guard has finished.
@@ -269,7 +274,10 @@ impl GuardedCommand {
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
-        self.is_stop_requested |= received.asks_to_stop();
+        self.is_interrupted |= received.may_end_command;
+        if received.asks_to_stop() && self.kind == CommandKind::Job && self.has_confirmed_end {
+            self.leftovers_stopped_by.get_or_insert(received.signal);
+        }
         if let Some(instruction) = RunInstruction::for_signal(received, running, self.kind) {
             self.instruct(&instruction);
         }
@@ -314,7 +322,10 @@ impl GuardedCommand {
                 }
                 Ok(GuardProcessReport::Ended { is_late: true, .. }) => return Some(RunEnd::Late),
                 Ok(GuardProcessReport::Ended { code, .. }) => {
-                    return Some(RunEnd::Exited(exit_of(code)));
+                    // A success from before the stop says nothing about the work that was cut off.
+                    let signal = self.leftovers_stopped_by.filter(|_| code == 0);
+                    let of_signal = |signal: SignalNumber| CliExitCode::of_signal(signal.as_raw());
+                    return Some(RunEnd::Exited(signal.map_or(exit_of(code), of_signal)));
                 }
                 Err(_) => {}
             }

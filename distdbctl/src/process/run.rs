@@ -335,7 +335,7 @@ impl CommandRun {
     /// Sends the signal with which a stop begins. The command has not been reaped yet.
     fn send_stop_signal(&mut self, signal: ForwardedSignal) {
         let command = self.command.pid;
-        if signal.reach != SignalReach::ThroughShells || !tree::may_be_shell(command) {
+        if signal.reach != SignalReach::ThroughShells || !tree::may_pass_on_stop(command) {
             // Note the processes while they still run, for `is_echo_of_stop`.
             self.list(NeededFacts::Processes);
             return signal.send(command, true);

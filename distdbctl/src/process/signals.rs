@@ -87,6 +87,8 @@ struct SeenSignals {
     /// The first terminating signal that came from the terminal, such as SIGINT for Ctrl-C.
     /// distdbctl raises it again when it exits, so that a calling shell script is interrupted too.
     from_terminal: Option<Signal>,
+    /// The first terminating signal that came from a process, or from a hangup.
+    without_key: Option<Signal>,
     /// `Some(true)` while a SIGHUP waits to be handled as a request to reload, and else
     /// `Some(false)`. `None` if this process does not reload on SIGHUP, because it has not called
     /// [`UnixSignalReader::keep_hangups`].
@@ -118,6 +120,9 @@ impl SeenSignals {
         if is_from_terminal {
             self.from_terminal.get_or_insert(signal);
         }
+        if !is_from_terminal || signal == Signal::SIGHUP {
+            self.without_key.get_or_insert(signal);
+        }
     }
 }
 
@@ -131,6 +136,8 @@ pub(crate) struct ReceivedSignal {
     pub(crate) sender: i32,
     /// Whether the signal terminates this process.
     pub(crate) is_ending: bool,
+    /// Whether the signal may end a command. Unlike `is_ending`, this holds for a reload's SIGHUP.
+    pub(crate) may_end_command: bool,
 }
 
 impl ReceivedSignal {
@@ -180,13 +187,21 @@ impl UnixSignalReader {
                 continue;
             }
             let ends_us = |named: &Signal| ENDING.contains(named) && !self.muted.contains(*named);
-            let ending = signal.named().filter(ends_us).filter(|_| !is_reload);
+            let terminating = signal.named().filter(ends_us);
+            let ending = terminating.filter(|_| !is_reload);
             if let Some(ending) = ending {
                 seen.record_ending(ending, is_from_terminal);
             }
             let sender = i32::try_from(info.ssi_pid).unwrap_or(0);
             let is_ending = ending.is_some();
-            return Some(ReceivedSignal { signal, is_from_terminal, sender, is_ending });
+            let may_end_command = terminating.is_some();
+            return Some(ReceivedSignal {
+                signal,
+                is_from_terminal,
+                sender,
+                is_ending,
+                may_end_command,
+            });
         }
     }
 
@@ -197,9 +212,11 @@ impl UnixSignalReader {
         self.seen().ending.first().copied()
     }
 
-    /// Whether the terminating `signal` has ever arrived. Other pending signals are discarded.
-    pub(crate) fn has_received(&self, signal: Signal) -> bool {
-        self.ending().is_some() && self.seen().ending.contains(&signal)
+    /// Returns the first terminating signal that was no key on the terminal, such as Ctrl-C. Other
+    /// pending signals are discarded.
+    pub(crate) fn ending_without_key(&self) -> Option<Signal> {
+        self.ending()?;
+        self.seen().without_key
     }
 
     /// Makes SIGHUP mean "reload" from now on. The signal then neither terminates distdbctl nor

@@ -10,12 +10,13 @@
 //!
 //! 1. **A stop begins with one signal:** the user's, or else TERM. It goes to the command. A shell
 //!    runs its trap only after its foreground child has ended, so each shell that gets the signal
-//!    has it sent to its children, too. With `--stop-signal`, that signal goes to the command alone
+//!    has it sent to its children, too, also if make or sudo forwards it to that shell. With `--stop-signal`, that signal goes to the command alone
 //!    instead. A terminal's signals are never translated.
 //! 2. **A stop travels downwards.** Once the command has ended, each orphan that has not had TERM
 //!    gets it, as in rule 1. So a master process can stop its own workers.
 //! 3. **A pipe's reader is spared** until its writers in the run have been gone for 2 s, so a logger
-//!    outlives the cleanup that it logs. If only orphans still write, they get TERM at once.
+//!    outlives the cleanup that it logs. If only orphans still write to it, or to a
+//!    shell's `$(...)`, they get TERM at once.
 //! 4. **A run ends with its last process.** In a stop, KILL comes only at a deadline: that of the
 //!    lease, of `--kill-after` or of `--command-timeout`. Without one, it comes a minute after the
 //!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too. A
@@ -42,6 +43,10 @@
 //!   until it is an orphan. Only the command itself is paused for the listing.
 //! - TERM that another process has sent, such as systemd or a launcher, is not known here. So the
 //!   child of a shell whose trap forwards TERM gets it twice, unless `--stop-signal` is given.
+//! - A spared reader takes the end of its input for the end of the data, as after any failure of
+//!   its writer. A logger can't be told from an uploader.
+//! - A stop ignores the signals that the run sends to its own group, but only if the sender is
+//!   listed. One that lives for a moment, such as /bin/kill, looks like the user.
 
 #[cfg(test)]
 mod model;
@@ -415,7 +420,7 @@ impl StopPolicy {
         let has_ended = self.command_ended_at.is_some();
         if now >= self.next_kill(now).0 {
             NeededFacts::Processes
-        } else if self.recipients.spares_any() || has_ended && self.is_ending() {
+        } else if self.recipients.has_pending() || has_ended && self.is_ending() {
             NeededFacts::ShellsAndPipes
         } else if has_ended {
             NeededFacts::Processes
@@ -496,7 +501,7 @@ impl StopPolicy {
             return StopStep::Notify(StopNotice::SlowCommand { is_quit });
         }
         let wake_at = stop.slow_command_notice.map_or(self.lease.kill_at, |(at, _)| at);
-        if !self.recipients.spares_any() {
+        if !self.recipients.has_pending() {
             return StopStep::Wait(wake_at);
         }
         let scan_at = next_scan(now, stop.began_at);

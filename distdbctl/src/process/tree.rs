@@ -19,7 +19,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{Pid, getpgid, getpid, getsid};
 use rustix::process::PidfdFlags;
 
-use crate::process::stopping::recipients::Process;
+use crate::process::stopping::recipients::{Process, Role};
 use crate::term::helper_processes;
 
 /// The programs that run a trap only after their foreground child has ended.
@@ -27,6 +27,9 @@ const SHELLS: &[&str] = &[
     "sh", "ash", "bash", "csh", "dash", "fish", "hush", "ksh", "lksh", "mksh", "oksh", "posh",
     "rbash", "tcsh", "yash", "zsh",
 ];
+
+/// The programs that forward TERM to their children, and then wait for them.
+const RELAYS: &[&str] = &["make", "gmake", "runuser", "su", "sudo", "tini"];
 
 /// How many file descriptors of a process are searched for pipes. Shells put their pipes below this
 /// number, and a server may have a million sockets.
@@ -105,12 +108,22 @@ impl ProcessTree {
         let callers_pipe = stdin_pipe("self");
         let mut pipes_by_parent = BTreeMap::<_, BTreeSet<_>>::new();
         for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
-            process.is_shell = runs_shell(entry.pid);
+            process.role = role_of(entry.pid);
+            if process.role == Role::Shell {
+                // A substitution's pipe has no name, and stdin is covered by `reads`.
+                let is_awaited = |link: &Path, pipe: &Path| {
+                    !link.ends_with("0")
+                        && pipe.as_os_str().as_encoded_bytes().starts_with(b"pipe:")
+                };
+                process.awaits = open_files(entry.pid, READ_ONLY, is_awaited).unwrap_or_default();
+            }
             process.reads = stdin_pipe(&entry.pid.to_string());
             process.reads.take_if(|pipe| Some(&*pipe) == callers_pipe.as_ref());
             pipes_by_parent.entry(process.parent).or_default().extend(process.reads.clone());
         }
-        let pipes: BTreeSet<_> = pipes_by_parent.values().flatten().collect();
+        let awaited = self.processes.iter().flat_map(|process| &process.awaits);
+        let pipes: BTreeSet<_> =
+            pipes_by_parent.values().flatten().chain(awaited).cloned().collect();
         if pipes.is_empty() {
             return self;
         }
@@ -127,7 +140,9 @@ impl ProcessTree {
                     .collect()
             };
             if !entry.is_zombie {
-                process.writes = written_pipes(entry.pid, &pipes).unwrap_or_else(neighbours);
+                // A FIFO that is open for reading, too, is a console, and never ends.
+                process.writes = open_files(entry.pid, WRITE_ONLY, |_, pipe| pipes.contains(pipe))
+                    .unwrap_or_else(neighbours);
             }
         }
         self
@@ -175,8 +190,7 @@ impl ProcessTree {
         let running = self.pids().zip(&self.entries).filter(|(_, entry)| !entry.is_zombie);
         // The helper processes of a nested `distdbctl` have the useless name "exe".
         let is_helper = |entry: &ProcEntry| {
-            entry.name == "exe"
-                && read(&format!("/proc/{}/cmdline", entry.pid)).starts_with("distdbctl\0__")
+            entry.name == "exe" && read(&format!("/proc/{}/cmdline", entry.pid)).contains("\0__")
         };
         let named = running.filter(|(_, entry)| !is_helper(entry));
         let by_pid = named.map(|(pid, entry)| (pid, entry.name.clone())).collect();
@@ -212,24 +226,28 @@ impl ProcessNames {
 /// Stands for the name of a process that is not in /proc.
 const HIDDEN: &str = "a process that /proc hides";
 
-/// Whether `pid`, as kill(2) takes it, may be a shell. That is so for any process if /proc belongs
-/// to another PID namespace.
-pub(super) fn may_be_shell(pid: Pid) -> bool {
-    namespace_pids("self").len() > 1 || runs_shell(pid)
+/// Whether `pid`, as kill(2) takes it, may be a shell or a relay. That is so for any process if /proc
+/// belongs to another PID namespace.
+pub(super) fn may_pass_on_stop(pid: Pid) -> bool {
+    namespace_pids("self").len() > 1 || role_of(pid) != Role::Other
 }
 
-/// Whether the process is a shell. The first argument says so, because a process that runs a script
-/// is named after the script.
-fn runs_shell(pid: Pid) -> bool {
-    is_shell(&read(&format!("/proc/{pid}/cmdline")))
+/// The first argument of a process names its program, whereas a process that runs a script is named
+/// after the script.
+fn role_of(pid: Pid) -> Role {
+    parse_role(&read(&format!("/proc/{pid}/cmdline")))
 }
 
-fn is_shell(command_line: &str) -> bool {
+fn parse_role(command_line: &str) -> Role {
     let mut programs = command_line.split('\0').filter_map(|word| word.rsplit('/').next());
     let program = programs.find(|program| *program != "busybox").unwrap_or_default();
     // A login shell begins with a hyphen, and `ksh93` or `zsh-5.9` end in a version.
     let is_decoration = |character: char| character.is_ascii_digit() || "-.".contains(character);
-    SHELLS.contains(&program.trim_matches(is_decoration))
+    match program.trim_matches(is_decoration) {
+        name if SHELLS.contains(&name) => Role::Shell,
+        name if RELAYS.contains(&name) => Role::Relay,
+        _ => Role::Other,
+    }
 }
 
 pub(super) fn has_children() -> bool {
@@ -321,21 +339,30 @@ fn stdin_pipe(process: &str) -> Option<PathBuf> {
     fs::read_link(link).ok().filter(|_| is_pipe)
 }
 
-/// Returns those of `pipes` that the process has open for writing; `None` if that can't be read.
-fn written_pipes(pid: Pid, pipes: &BTreeSet<&PathBuf>) -> Option<Vec<PathBuf>> {
-    let mut written = Vec::new();
+/// The permissions of a link in /proc/PID/fd show how the file was opened.
+const READ_ONLY: u32 = 0o400;
+const WRITE_ONLY: u32 = 0o200;
+
+/// Returns the files that the process has opened with exactly this `access`, and for which
+/// `is_wanted(link, file)`. `None` if its descriptors can't be read.
+fn open_files(
+    pid: Pid,
+    access: u32,
+    is_wanted: impl Fn(&Path, &Path) -> bool,
+) -> Option<Vec<PathBuf>> {
+    let mut files = Vec::new();
     for link in fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().take(DESCRIPTORS_MAX) {
-        let target = match fs::read_link(link.path()) {
-            Ok(target) => target,
+        let file = match fs::read_link(link.path()) {
+            Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
             Err(_) => continue,
         };
-        // The permissions of the link show how the file was opened.
-        if pipes.contains(&target) && link.metadata().is_ok_and(|link| link.mode() & 0o200 != 0) {
-            written.push(target);
+        let has_access = |link: fs::Metadata| link.mode() & (READ_ONLY | WRITE_ONLY) == access;
+        if is_wanted(&link.path(), &file) && link.metadata().is_ok_and(has_access) {
+            files.push(file);
         }
     }
-    Some(written)
+    Some(files)
 }
 
 /// Reads a file of /proc; the result is empty if the process is gone. A process's name is cut after
@@ -384,10 +411,10 @@ mod tests {
     fn a_shell_is_known_by_its_first_argument() {
         for line in ["/bin/sh\0./start\0", "-bash\0", "ksh93\0", "zsh-5.9\0", "/bin/busybox\0sh\0"]
         {
-            assert!(is_shell(line), "{line:?}");
+            assert_eq!(parse_role(line), Role::Shell, "{line:?}");
         }
         for line in ["", "ssh\0sh\0", "timeout\x005\0bash\0", "busybox\0httpd\0", "npm start\0"] {
-            assert!(!is_shell(line), "{line:?}");
+            assert_eq!(parse_role(line), Role::Other, "{line:?}");
         }
     }
 }

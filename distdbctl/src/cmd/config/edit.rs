@@ -13,7 +13,6 @@ use common::ops::compare::Conditions;
 use common::ops::keys::Put;
 use common::ops::reply::{self, Item, Written};
 use common::ops::request::Request;
-use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::process::child::{self, ChildCommandRunner};
@@ -59,8 +58,9 @@ pub(crate) fn edit(
     let runner = ChildCommandRunner::new(&editor, output.style())?;
     let mut exit = runner.run_interactively()?;
     // An editor that was stopped may exit with 0, and leave a draft. Ctrl-C is only a key to it.
-    if exit == CliExitCode::DONE && runner.signals.has_received(Signal::SIGTERM) {
-        exit = CliExitCode::of_signal(Signal::SIGTERM as i32);
+    if let Some(signal) = runner.signals.ending_without_key().filter(|_| exit == CliExitCode::DONE)
+    {
+        exit = CliExitCode::of_signal(signal as i32);
     }
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {

@@ -22,6 +22,8 @@ pub(crate) struct DeathSignalSender(Child);
 impl DeathSignalSender {
     pub(crate) fn start(command: Pid, signal: SignalNumber) -> io::Result<Self> {
         let mut helper = helper_command(DEATH_SIGNAL, &(command.as_raw(), signal), &[]);
+        // `pkill -f distdbctl` must not kill the helper along with its parent.
+        helper.arg0("death-signal");
         // In its own process group, the helper survives a signal that kills the caller's whole job.
         helper.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         helper_processes::spawn(&mut helper).map(Self)

@@ -5,6 +5,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 use crate::process::forward::SignalReach;
+use crate::process::stopping::recipients::Role;
 use crate::process::stopping::tests::{SESSION, from_process, pid, policy};
 
 const SEEDS: u64 = 3_000;
@@ -189,7 +190,8 @@ impl ModelRun {
             let mut process = Process::new(pid(index), parent);
             process.session = Some(if self.is_daemon(index, time) { pid(index) } else { SESSION });
             if facts == NeededFacts::ShellsAndPipes {
-                process.is_shell = self.processes[index].is_shell;
+                process.role =
+                    if self.processes[index].is_shell { Role::Shell } else { Role::Other };
                 process.reads = self.processes[index].writer.map(|_| pipe(index));
                 let is_fed = |reader: &usize| self.processes[*reader].writer == Some(index);
                 process.writes = self.running(time).filter(is_fed).map(pipe).collect();

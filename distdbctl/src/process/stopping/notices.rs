@@ -37,7 +37,7 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
         StopNotice::SlowLeftovers => format!("the command has ended; waiting for {processes}"),
         StopNotice::SlowJob => format!(
             "the command has ended; waiting for {processes}; a daemon that should outlive the job \
-             needs setsid"
+             needs setsid, and its output in a file"
         ),
         StopNotice::Survivors => format!(
             "SIGKILL has no effect on a process of another user, or one that waits for a disk; \

@@ -14,6 +14,21 @@ use crate::process::signal_number::SignalNumber;
 /// needs that time to write what it has buffered, and then ends by itself.
 pub(super) const PIPE_DRAIN_TIME: Duration = Duration::from_secs(2);
 
+/// The time that a [`Role::Relay`] gets to forward a signal to a shell, before the shell's children
+/// get it. A shell whose child ended first would go on with its next command.
+const RELAY_TIME: Duration = Duration::from_millis(500);
+
+/// What a program does about its children when it is asked to stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::process) enum Role {
+    /// It signals no child, and runs a trap only after its foreground child has ended.
+    Shell,
+    /// It forwards the signal to its children, and waits for them, as make and sudo do.
+    Relay,
+    /// It is left to stop its children in its own way.
+    Other,
+}
+
 /// What the rules need to know about one process of a run.
 #[derive(Debug, Clone)]
 pub(in crate::process) struct Process {
@@ -22,16 +37,26 @@ pub(in crate::process) struct Process {
     pub(in crate::process) parent: Option<Pid>,
     /// `None` if the process has just ended.
     pub(in crate::process) session: Option<Pid>,
-    pub(in crate::process) is_shell: bool,
+    pub(in crate::process) role: Role,
     /// The pipe that is its stdin, unless that is the stdin of `distdbctl`.
     pub(in crate::process) reads: Option<PathBuf>,
-    /// The pipes that it has open for writing, among those that a process of the run reads.
+    /// For a shell, the other pipes that it reads, such as that of a `$(...)`.
+    pub(in crate::process) awaits: Vec<PathBuf>,
+    /// The pipes that it has open only for writing, among those that a process of the run reads.
     pub(in crate::process) writes: Vec<PathBuf>,
 }
 
 impl Process {
     pub(in crate::process) fn new(pid: Pid, parent: Option<Pid>) -> Self {
-        Self { pid, parent, session: None, is_shell: false, reads: None, writes: Vec::new() }
+        Self {
+            pid,
+            parent,
+            session: None,
+            role: Role::Other,
+            reads: None,
+            awaits: Vec::new(),
+            writes: Vec::new(),
+        }
     }
 }
 
@@ -47,6 +72,10 @@ pub(super) struct Recipients {
     spared: BTreeMap<Pid, SignalNumber>,
     /// The pipe for which each reader was spared. A shell may redirect its stdin while it finishes.
     spared_for: BTreeMap<Pid, PathBuf>,
+    /// The children of shells below a relay, each with its signal and the time at which that is due.
+    delayed: BTreeMap<Pid, (SignalNumber, BootClockInstant)>,
+    /// The shells that have had the signal while they were reading a pipe other than their stdin.
+    blocked_shells: BTreeSet<Pid>,
     /// Each pipe that was seen with a writer, and since when it has had none.
     unwritten_since: BTreeMap<PathBuf, Option<BootClockInstant>>,
 }
@@ -58,6 +87,8 @@ impl Recipients {
             had_term: BTreeSet::new(),
             spared: BTreeMap::new(),
             spared_for: BTreeMap::new(),
+            delayed: BTreeMap::new(),
+            blocked_shells: BTreeSet::new(),
             unwritten_since: BTreeMap::new(),
         }
     }
@@ -65,6 +96,11 @@ impl Recipients {
     /// Whether the signal of a pipe's reader is being held back.
     pub(super) fn spares_any(&self) -> bool {
         !self.spared.is_empty()
+    }
+
+    /// Whether [`Self::due`] may return a signal even while the command runs.
+    pub(super) fn has_pending(&self) -> bool {
+        self.spares_any() || !self.delayed.is_empty() || !self.blocked_shells.is_empty()
     }
 
     /// Returns the recipients of a signal that asks the command to stop (rule 1). The command is
@@ -92,14 +128,20 @@ impl Recipients {
     ) -> Deliveries {
         let mut graph = self.observe(now, run);
         let mut roots = std::mem::take(&mut self.spared);
+        let overdue = self.delayed.extract_if(.., |_, (_, at)| *at <= now);
+        roots.extend(overdue.map(|(pid, (signal, _))| (pid, signal)));
         roots.retain(|pid, _| graph.processes.contains_key(pid));
+        self.blocked_shells.retain(|pid| !graph.awaited_by(*pid).is_empty());
         let mut orphans: BTreeSet<_> = run
             .iter()
             .filter(|process| process.parent.is_none())
             .map(|orphan| orphan.pid)
             .collect();
         if command_ended_at.is_none() {
-            let blocking = graph.detached_writers(roots.keys(), self.command);
+            let of_shells = self.blocked_shells.iter().flat_map(|pid| graph.awaited_by(*pid));
+            let of_readers = roots.keys().filter_map(|pid| graph.stdin_of(*pid));
+            let pipes = of_readers.chain(of_shells.map(PathBuf::as_path)).collect();
+            let blocking = graph.detached_writers(pipes, self.command);
             orphans.retain(|pid| blocking.contains(pid));
         }
         roots.extend(orphans.into_iter().map(|pid| (pid, Signal::SIGTERM.into())));
@@ -142,12 +184,46 @@ impl Recipients {
                 self.had_term.insert(pid);
             }
             deliveries.push((pid, signal));
-            if graph.processes.get(&pid).is_some_and(|process| process.is_shell) {
-                let children = graph.children.get(&pid).into_iter().flatten();
-                pending.extend(children.map(|child| (*child, signal)));
-            }
+            let children = match graph.role_of(pid) {
+                Role::Shell => self.children_of_shell(pid, graph),
+                Role::Relay => {
+                    self.delay_below_relay(now + RELAY_TIME, pid, signal, graph);
+                    continue;
+                }
+                Role::Other => continue,
+            };
+            pending.extend(children.iter().map(|child| (*child, signal)));
         }
         deliveries
+    }
+
+    /// Schedules the signal for the children of each shell to which `relay` forwards it.
+    fn delay_below_relay(
+        &mut self,
+        at: BootClockInstant,
+        relay: Pid,
+        signal: SignalNumber,
+        graph: &ProcessGraph<'_>,
+    ) {
+        let mut pending = graph.children_of(relay).to_vec();
+        while let Some(pid) = pending.pop() {
+            match graph.role_of(pid) {
+                Role::Shell => {
+                    let children = self.children_of_shell(pid, graph);
+                    self.delayed.extend(children.iter().map(|child| (*child, (signal, at))));
+                }
+                Role::Relay => pending.extend(graph.children_of(pid)),
+                Role::Other => {}
+            }
+        }
+    }
+
+    /// Returns the children of a shell that gets the signal, and notes whether it waits for a pipe.
+    fn children_of_shell<'a>(&mut self, shell: Pid, graph: &'a ProcessGraph<'_>) -> &'a [Pid] {
+        if !graph.awaited_by(shell).is_empty() {
+            self.blocked_shells.insert(shell);
+        }
+        graph.children_of(shell)
     }
 
     /// Whether the process may still get input from another process of the run (rule 3).
@@ -197,6 +273,18 @@ impl<'a> ProcessGraph<'a> {
         Self { processes, children, writers, upstream: BTreeMap::new() }
     }
 
+    fn role_of(&self, pid: Pid) -> Role {
+        self.processes.get(&pid).map_or(Role::Other, |process| process.role)
+    }
+
+    fn children_of(&self, pid: Pid) -> &[Pid] {
+        self.children.get(&pid).map_or(&[], Vec::as_slice)
+    }
+
+    fn awaited_by(&self, pid: Pid) -> &'a [PathBuf] {
+        self.processes.get(&pid).map_or(&[], |process| &process.awaits)
+    }
+
     fn stdin_of(&self, pid: Pid) -> Option<&'a Path> {
         self.processes.get(&pid)?.reads.as_deref()
     }
@@ -222,15 +310,10 @@ impl<'a> ProcessGraph<'a> {
         })
     }
 
-    /// Returns what is upstream of the pipes of `readers`, for each pipe that only orphans and
-    /// their descendants write. A shell's trap would wait for such a reader, the reader for the
-    /// orphans, and the orphans' signal for the shell's end.
-    fn detached_writers<'b>(
-        &mut self,
-        readers: impl Iterator<Item = &'b Pid>,
-        command: Pid,
-    ) -> BTreeSet<Pid> {
-        let pipes: BTreeSet<_> = readers.filter_map(|pid| self.stdin_of(*pid)).collect();
+    /// Returns what is upstream of each of `pipes` that only orphans and their descendants write. A
+    /// shell's trap would wait for the end of such a pipe, and the orphans' signal for the shell's
+    /// end.
+    fn detached_writers(&mut self, pipes: BTreeSet<&Path>, command: Pid) -> BTreeSet<Pid> {
         let mut detached = BTreeSet::new();
         for pipe in pipes {
             let upstream = self.upstream(pipe);

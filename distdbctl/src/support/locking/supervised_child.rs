@@ -34,7 +34,7 @@ pub(crate) struct SupervisedChild {
 pub(crate) enum ChildOutcome {
     /// The command ended by itself with this exit code while its lease was still valid.
     Ended(CliExitCode),
-    /// A signal asked for a stop before the command and its descendants had ended. The work is not
+    /// A terminating signal arrived before the command and its descendants had ended. The work is not
     /// done, even if this exit code is 0: a trap that cleans up often exits with 0.
     Interrupted(CliExitCode),
     /// The command was stopped because its lease ended or was not renewed in time. The string is
@@ -108,7 +108,7 @@ impl SupervisedChild {
     fn outcome(self, end: RunEnd) -> ChildOutcome {
         let survivors = self.command.survivors();
         match end {
-            RunEnd::Exited(exit) if self.command.is_stop_requested() => {
+            RunEnd::Exited(exit) if self.command.is_interrupted() => {
                 ChildOutcome::Interrupted(exit)
             }
             RunEnd::Exited(exit) => ChildOutcome::Ended(exit),

@@ -97,13 +97,15 @@ impl<'a> ClaimedJob<'a> {
             output.note(&format!("item {} was interrupted, and stays in the queue", self.id));
         }
         let is_complete = outcome == ChildOutcome::Ended(CliExitCode::DONE);
+        let is_interrupted = matches!(outcome, ChildOutcome::Interrupted(_));
         let exit = outcome.exit(&self.key("items/"))?;
         let stored = if is_complete {
             self.if_still_ours(held_lease, self.removal())
-        } else if signals.ending().is_some() {
-            // Don't count this try: the worker was stopped, which is not the item's fault.
+        } else if is_interrupted || signals.ending().is_some() {
+            // Don't count this try: the worker got a signal, which is not the item's fault.
             let uncount = Incr { delta: -1, ..Incr::new(self.key("tries/")) };
-            self.if_still_ours(held_lease, vec![Request::Incr(uncount)])
+            let free = Request::delete(Selection::Key(self.key("taken/")));
+            self.if_still_ours(held_lease, vec![Request::Incr(uncount), free])
         } else {
             self.on_failed(exit, held_lease, output)
         };
