@@ -177,17 +177,28 @@ END
 }
 
 @test "a trap runs below make, before the script's next command" {
-    printf '#!/bin/sh\ntrap "touch cleaned; exit" TERM; ./server a; touch next\n' >script
+    printf '#!/bin/sh\ntrap "touch cleaned; exit" TERM INT; ./server a; touch next\n' >script
     chmod +x script
     printf 'all:\n\t./script\n' >Makefile
-    wrap 'lock l' -- env -u MAKEFLAGS make
-    eventually test -s pid-a
-    touch go
-    kill "$wrapper"
-    eventually test -e cleaned
-    end_of "$helper"
-    [ ! -e next ]
-    has_got a TERM
+    for signal in TERM INT; do
+        rm -f cleaned
+        wrap 'lock l' -- env -u MAKEFLAGS make
+        eventually test -s pid-a
+        touch go
+        kill -s $signal "$wrapper"
+        eventually test -e cleaned
+        end_of "$helper"
+        [ ! -e next ]
+        has_got a $signal
+    done
+}
+
+@test "a job keeps its lock while its leftovers end faster than they can be listed" {
+    cat >busy <<'END'
+for ((i = 0; i < 300; i++)); do read -rt "$1" <>never & done
+while ((SECONDS < $1)); do (: &); done &
+END
+    expect 0 ctl lock l --ttl $((4 * slowness))s -- bash busy $((5 * slowness))
 }
 
 @test "a restart waits 90 s by default" {

@@ -274,7 +274,8 @@ impl GuardedCommand {
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
-        self.is_interrupted |= received.may_end_command;
+        let reaches_command = received.may_end_command && !self.has_confirmed_end;
+        self.is_interrupted |= reaches_command || received.asks_to_stop();
         if received.asks_to_stop() && self.kind == CommandKind::Job && self.has_confirmed_end {
             self.leftovers_stopped_by.get_or_insert(received.signal);
         }

@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ChildStdin, Command, ExitStatus};
+use std::time::Duration;
 
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -27,6 +28,13 @@ use crate::process::stopping::{
 };
 use crate::process::tree::{self, ProcessNames, ProcessTree};
 use crate::term::exit::CliExitCode;
+
+/// While a job's leftovers work, the end of each wakes this process. After a listing, it rests this
+/// many times as long as the listing took, so that it leaves the CPU to the job.
+const REST_FACTOR: u32 = 9;
+
+/// The longest such rest, which may delay the beginning of a stop at a lease's deadline.
+const REST_MAX: Duration = Duration::from_millis(250);
 
 /// A command that the user has given, and how it is to be stopped.
 #[derive(Debug, Clone, Copy)]
@@ -133,6 +141,8 @@ pub(crate) struct CommandRun {
     seen: BTreeSet<Pid>,
     /// The processes to report as killed once the run is over. `None` if any has survived KILL.
     killed: Option<ProcessNames>,
+    /// Until then, the processes are listed again only to end them. See [`REST_FACTOR`].
+    rests_until: BootClockInstant,
     may_begin: bool,
     is_over: bool,
 }
@@ -174,6 +184,7 @@ impl CommandRun {
             death_signal,
             seen: BTreeSet::from([command.pid]),
             killed: Some(ProcessNames::default()),
+            rests_until: BootClockInstant::now(),
             may_begin: false,
             is_over: false,
             command,
@@ -255,7 +266,12 @@ impl CommandRun {
                     }
                     return RunProgress::Over(exit);
                 }
-                (Some(_), Some(_)) if has_reaped || !had_ended => {}
+                (Some(_), Some(_)) if !had_ended => {}
+                // Return to the caller first, which may have later deadlines: children can end
+                // faster than they are listed.
+                (Some(_), Some(_)) if has_reaped => {
+                    return RunProgress::RunsUntil(BootClockInstant::now());
+                }
                 (Some(wake_at), _) => return RunProgress::RunsUntil(wake_at),
                 (None, None) => unreachable!("a run lasts at least as long as its command"),
             }
@@ -298,13 +314,20 @@ impl CommandRun {
             }
             let now = BootClockInstant::now();
             let facts = self.policy.needed_facts(now);
+            let is_only_waiting = facts != NeededFacts::Nothing && !self.policy.is_ending();
+            if is_only_waiting && now < self.rests_until {
+                return Some(self.rests_until);
+            }
             let tree = self.list(facts);
             if self.exit.is_some() && tree.is_empty() {
                 return None;
             }
             match self.policy.next_step(now, tree.processes()) {
                 StopStep::SignalCommand(signal) => self.send_stop_signal(signal),
-                StopStep::SignalDescendants(deliveries) => self.deliver(&deliveries, &tree),
+                StopStep::SignalDescendants(deliveries) => {
+                    self.deliver(&deliveries, &tree);
+                    return Some(now);
+                }
                 StopStep::Notify(notice) => self.report(notice, notify),
                 StopStep::Kill(until) => {
                     self.kill_command();
@@ -319,6 +342,7 @@ impl CommandRun {
     }
 
     fn list(&mut self, facts: NeededFacts) -> ProcessTree {
+        let began_at = BootClockInstant::now();
         let tree = match facts {
             NeededFacts::Nothing => ProcessTree::default(),
             NeededFacts::Processes => ProcessTree::read(&self.bystanders),
@@ -326,6 +350,8 @@ impl CommandRun {
                 ProcessTree::read(&self.bystanders).with_shells_and_pipes()
             }
         };
+        let now = BootClockInstant::now();
+        self.rests_until = now + ((now - began_at) * REST_FACTOR).min(REST_MAX);
         if self.policy.is_ending() {
             self.seen.extend(tree.pids());
         }

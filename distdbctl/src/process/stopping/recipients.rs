@@ -23,7 +23,7 @@ const RELAY_TIME: Duration = Duration::from_millis(500);
 pub(in crate::process) enum Role {
     /// It signals no child, and runs a trap only after its foreground child has ended.
     Shell,
-    /// It forwards the signal to its children, and waits for them, as make and sudo do.
+    /// It forwards TERM to its children, and waits for them, as make and sudo do.
     Relay,
     /// It is left to stop its children in its own way.
     Other,
@@ -186,6 +186,8 @@ impl Recipients {
             deliveries.push((pid, signal));
             let children = match graph.role_of(pid) {
                 Role::Shell => self.children_of_shell(pid, graph),
+                // A relay expects other signals to come from a terminal, which sends them to all.
+                Role::Relay if signal != Signal::SIGTERM => graph.children_of(pid),
                 Role::Relay => {
                     self.delay_below_relay(now + RELAY_TIME, pid, signal, graph);
                     continue;
