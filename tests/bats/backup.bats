@@ -190,7 +190,7 @@ follow() {
     expect 65 ctl import <(head -n 2 all && cat all) --on-conflict skip
     ctl list -o json >listed
     ctl delete --all >/dev/null
-    ctl import listed
+    ctl import listed --partial
     holds node1 name bob
     holds node1 tags/k $'blue\nlines\nred\ntwo'
 }

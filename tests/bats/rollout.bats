@@ -165,10 +165,11 @@ prepare() {
 
 @test "a failed turn goes back without a daemon, and is recorded later" {
     start_single
+    ctl put app/V 1
     DISTDB_TIMEOUT=1s CHECK_TIMEOUT=$((2 * slowness))s start_machine a
     eventually has_record good
     ctl put app/V bad
-    eventually runs_with a bad
+    eventually runs_with a '1 bad'
     kill_node node1
     eventually has_lines runs 3
     all_say "can't record" a

@@ -84,10 +84,13 @@ rollouts_work_with() {
     rollouts_work_with 1
 }
 
-@test "a binary key below the prefix makes no record foreign" {
-    printf '{"key_b64":"%s","value":"1"}\n' "$(printf 'app/\xff' | base64)" | ctl import --partial -
+@test "a binary key below the prefix makes no record foreign, but keeps a new process from starting" {
     start_machines a
-    rollouts_work_with 1 a
+    ctl put --binary 'app/\xff' 1
+    ctl put app/V 2
+    eventually runs_with a '1 2'
+    ctl wait rollout web
+    expect 65 ctl exec app/ --restart --rollout web -- true
 }
 
 @test "running processes go on in a cluster that is created anew" {

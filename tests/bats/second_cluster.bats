@@ -51,12 +51,13 @@ leave_old_data() {
     await_members 2 3
 }
 
-@test "with --data-dir, old data is only a warning" {
+@test "with --data-dir, old data makes init need --force" {
     leave_old_data
     data_dir=$dir/state/node2 listen=$net.1:7101 start_node node2 --secret-file secret --join "$net.1"
     eventually says 2 "data of node1 in $dir/state/node1"
-    expect 0 ctl --node node2 init
-    [[ $stderr == *"data of node1 in $dir/state/node1"* ]]
+    expect 3 ctl --node node2 init
+    [[ $stderr == *"data of node1 in $dir/state/node1"*--force ]]
+    ctl --node node2 init --force
 }
 
 @test "a node without a secret names old data, too" {
