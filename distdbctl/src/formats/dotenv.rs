@@ -95,8 +95,9 @@ fn assignment<'a>(
     if name == SOPS_NAME {
         return Err(encrypted());
     }
-    let mut value = DotenvValue { rest: raw, bytes: Vec::new(), variables };
-    let outcome = value.read(exported.is_some());
+    let is_exported = exported.is_some();
+    let mut value = DotenvValue { rest: raw, bytes: Vec::new(), is_exported, variables };
+    let outcome = value.read();
     let DotenvValue { rest, bytes, .. } = value;
     let refuse = |(why, hint): DotenvError| {
         wrong(line, &format!("the value of {} {why}", shown(name))).with_hint(hint)

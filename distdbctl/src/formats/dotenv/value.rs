@@ -8,13 +8,15 @@ use crate::formats::dotenv::{DotenvError, SINGLE_QUOTES, first_line, is_line_end
 pub(super) struct DotenvValue<'a, 'b> {
     pub(super) rest: &'a [u8],
     pub(super) bytes: Vec<u8>,
+    /// Whether the line begins with `export`, and so was probably written for a shell.
+    pub(super) is_exported: bool,
     pub(super) variables: &'b mut DotenvVariables<'a>,
 }
 
 impl<'a> DotenvValue<'a, '_> {
-    pub(super) fn read(&mut self, is_exported: bool) -> Result<(), DotenvError> {
+    pub(super) fn read(&mut self) -> Result<(), DotenvError> {
         if !matches!(skip_blanks(self.rest), [b'\'' | b'"', ..] | [b'$', b'\'', ..]) {
-            return self.unquoted(is_exported);
+            return self.unquoted();
         }
         self.rest = skip_blanks(self.rest);
         // Join adjacent quoted parts: programs that quote for a shell write 'it'\''s' or
@@ -37,7 +39,7 @@ impl<'a> DotenvValue<'a, '_> {
         }
     }
 
-    fn unquoted(&mut self, is_exported: bool) -> Result<(), DotenvError> {
+    fn unquoted(&mut self) -> Result<(), DotenvError> {
         let line = first_line(self.rest);
         let comment = line.windows(2).position(|pair| matches!(pair, [b' ' | b'\t', b'#']));
         let (raw, rest) = self.rest.split_at(comment.unwrap_or(line.len()));
@@ -46,11 +48,12 @@ impl<'a> DotenvValue<'a, '_> {
         let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
         if has_escape(value) {
             return Err(("has a backslash, which may be an escape or text", SINGLE_QUOTES));
-        } else if is_exported && value.ends_with(b";") {
+        } else if self.is_exported && value.ends_with(b";") {
             return Err(("ends with a semicolon that only a shell would remove", SINGLE_QUOTES));
         } else if value.starts_with(b"`") {
             return Err(("is in backticks, which may be quotes or a command", SINGLE_QUOTES));
-        } else if has("; export ") || (is_exported && later_words.any(|word| word.contains(&b'=')))
+        } else if has("; export ")
+            || (self.is_exported && later_words.any(|word| word.contains(&b'=')))
         {
             return Err(("seems to contain another command", "write one NAME=VALUE per line"));
         }
@@ -58,11 +61,19 @@ impl<'a> DotenvValue<'a, '_> {
         let mut text = value;
         while let Some(at) = memchr::memchr(b'$', text).filter(|_| !is_hash) {
             self.bytes.extend(&text[..at]);
-            text = self.variables.expand(&text[at + 1..], &mut self.bytes)?;
+            text = self.expand(&text[at + 1..])?;
         }
         self.bytes.extend(text);
         self.rest = rest;
         Ok(())
+    }
+
+    /// Appends what a `$` stands for, and returns the remaining text. `text` follows the `$`.
+    fn expand(&mut self, text: &'a [u8]) -> Result<&'a [u8], DotenvError> {
+        if self.is_exported && text.starts_with(b"(") {
+            return Err(("has $(...), which only a shell would run", SINGLE_QUOTES));
+        }
+        self.variables.expand(text, &mut self.bytes)
     }
 
     fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
@@ -111,7 +122,7 @@ impl<'a> DotenvValue<'a, '_> {
                     self.bytes.push(*byte);
                     rest
                 }
-                [b'$', rest @ ..] if !is_hash => self.variables.expand(rest, &mut self.bytes)?,
+                [b'$', rest @ ..] if !is_hash => self.expand(rest)?,
                 [byte, rest @ ..] => {
                     is_path |= *byte == b'\\';
                     self.bytes.push(*byte);

@@ -9,10 +9,6 @@ use crate::formats::dotenv::{DotenvError, SINGLE_QUOTES};
 /// each double a value would exhaust the memory.
 const EXPANDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How far to search for the `)` of a `$(command)`. It keeps a line of many `$(` from taking
-/// quadratic time.
-const COMMAND_BYTES_MAX: usize = 1024;
-
 const UNDEFINED: DotenvError = (
     "uses a variable that no earlier line sets",
     "set it above this line, or put the exact value in single quotes",
@@ -67,9 +63,6 @@ impl<'a> DotenvVariables<'a> {
             ([b'$', ..], _) => {
                 return Err(("has $$, which may be one dollar sign or two", SINGLE_QUOTES));
             }
-            ([b'(', command @ ..], _) if is_command(command) => {
-                return Err(("has $(...), which may be a command or text", SINGLE_QUOTES));
-            }
             (_, Some(earlier)) => (earlier, after),
             _ if is_upper_case_name(name) => return Err(UNDEFINED),
             _ => (&b"$"[..], text),
@@ -112,12 +105,6 @@ fn split_name(text: &[u8]) -> (&[u8], &[u8]) {
 
 fn is_upper_case_name(name: &[u8]) -> bool {
     !name.is_empty() && !name.iter().any(u8::is_ascii_lowercase)
-}
-
-/// Whether `text`, which follows a `$(`, has the closing `)` on the same line.
-fn is_command(text: &[u8]) -> bool {
-    let near = &text[..text.len().min(COMMAND_BYTES_MAX)];
-    memchr::memchr2(b')', b'\n', near).is_some_and(|at| near[at] == b')')
 }
 
 fn split_while(text: &[u8], is_part: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {

@@ -177,6 +177,7 @@ fn variables_are_expanded_from_earlier_lines() {
         ("${P:-x} ${E:-y}$E", "tiger y"),
         ("${Q}", "$P"),
         ("pa$word 5$ $1 $( $", "pa$word 5$ $1 $( $"),
+        ("$(id) $(echo $P)", "$(id) $(echo tiger)"),
         ("$2y$10$P.ABC$$", "$2y$10$P.ABC$$"),
         ("$apr1$SALT$P", "$apr1$SALT$P"),
         ("$argon2id$v=19$m=8,t=1$AB", "$argon2id$v=19$m=8,t=1$AB"),
@@ -192,8 +193,7 @@ fn variables_are_expanded_from_earlier_lines() {
 
 #[test]
 fn a_value_on_which_tools_disagree_is_refused_with_single_quotes() {
-    let in_any_quotes =
-        ["${gone}", "$PATH:/x", "$B", "$A", "${gone:-x}", "${P", "${P%x}", "a$$b", "$(id)"];
+    let in_any_quotes = ["${gone}", "$PATH:/x", "$B", "$A", "${gone:-x}", "${P", "${P%x}", "a$$b"];
     let quoted = in_any_quotes.map(|value| format!("\"{value}\""));
     let unquoted = [r"a\nb", r"x/\?a", r"\$P", r"\\host\share"];
     for value in in_any_quotes.into_iter().chain(unquoted).chain(quoted.iter().map(String::as_str))
@@ -202,6 +202,7 @@ fn a_value_on_which_tools_disagree_is_refused_with_single_quotes() {
         assert!(refusal.starts_with("line 2: the value of A "), "{value}: {refusal}");
         assert!(refusal.ends_with("single quotes"), "{value}: {refusal}");
     }
+    assert!(read("export A=$(id)", None).ends_with("single quotes"));
 }
 
 #[test]
