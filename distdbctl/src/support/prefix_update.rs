@@ -129,7 +129,12 @@ impl PrefixSnapshot {
         {
             output.note("keys in causal and broadcast mode stay as they are");
         }
-        let changes = differences(&self.settings, wanted);
+        // Count the changes before collecting them, because a file may have a million keys.
+        let count = differences(&self.settings, wanted).count();
+        if count > PLAIN_STEPS_MAX {
+            return Err(too_large(count, "keys", PLAIN_STEPS_MAX).applied(Applied::No));
+        }
+        let changes = Vec::from_iter(differences(&self.settings, wanted));
         if changes.is_empty() {
             output.note("nothing to change");
             return Ok(CliExitCode::DONE);
@@ -191,20 +196,11 @@ impl PrefixSnapshot {
         changes: &[Difference],
         wanted: &BTreeMap<Key, ValueWithLease>,
     ) -> Result<Request, CliError> {
-        let too_large = |size, unit, limit| {
-            let message =
-                format!("the change has {size} {unit}, but one transaction is limited to {limit}");
-            let failure = Failure::new(ErrorCode::TooLarge, message);
-            Err(failure.with_hint("nothing was applied; split it by longer prefixes").into())
-        };
-        if changes.len() > PLAIN_STEPS_MAX {
-            return too_large(changes.len(), "keys", PLAIN_STEPS_MAX);
-        }
         let steps = changes.iter().map(|change| self.step(&change.key, wanted.get(&change.key)));
         let call = Call::new(self.unless_changed(Transaction::of(steps)));
         let bytes = call.to_line().len() + CALL_ENVELOPE_BYTES;
         if bytes > LINE_BYTES_MAX {
-            too_large(bytes, "bytes", LINE_BYTES_MAX)
+            Err(too_large(bytes, "bytes", LINE_BYTES_MAX))
         } else {
             Ok(call.request)
         }
@@ -245,6 +241,13 @@ impl PrefixSnapshot {
     }
 }
 
+fn too_large(size: usize, unit: &str, limit: usize) -> CliError {
+    let message =
+        format!("the change has {size} {unit}, but one transaction is limited to {limit}");
+    let failure = Failure::new(ErrorCode::TooLarge, message);
+    failure.with_hint("nothing was applied; split it by longer prefixes").into()
+}
+
 /// Returns the cluster's current revision in raft mode, from a count-only scan of `prefix`. The
 /// scan works even if some keys under `prefix` use another replication mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
@@ -273,12 +276,12 @@ pub(crate) fn items_at(
 }
 
 /// Returns the keys whose values differ between two states. Leases are not compared.
-pub(crate) fn differences(
-    before: &BTreeMap<Key, ValueWithLease>,
-    after: &BTreeMap<Key, ValueWithLease>,
-) -> Vec<Difference> {
+pub(crate) fn differences<'a>(
+    before: &'a BTreeMap<Key, ValueWithLease>,
+    after: &'a BTreeMap<Key, ValueWithLease>,
+) -> impl Iterator<Item = Difference> {
     let keys = BTreeSet::from_iter(before.keys().chain(after.keys()));
-    keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key))).collect()
+    keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key)))
 }
 
 pub(crate) fn difference(

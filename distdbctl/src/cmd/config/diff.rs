@@ -86,7 +86,7 @@ fn diff_times(
     let before = PrefixSnapshot::read(client, &prefix, Some(diff.from.warned(output)))?;
     let after =
         PrefixSnapshot::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
-    let items = prefix_update::differences(&before.settings, &after.settings);
+    let items: Vec<_> = prefix_update::differences(&before.settings, &after.settings).collect();
     let is_same = items.is_empty();
     output.answer(&differences::listed(items)?.or(is_same, CliExitCode::NO))
 }
