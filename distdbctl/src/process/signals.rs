@@ -219,6 +219,17 @@ impl UnixSignalReader {
         self.seen().without_key
     }
 
+    /// Runs `work`, during which SIGTERM and SIGINT kill this process at once. This is for a long
+    /// computation while there is no child to stop, and nothing to clean up.
+    pub(crate) fn killable<T>(&self, work: impl FnOnce() -> T) -> T {
+        let fatal = [Signal::SIGTERM, Signal::SIGINT].into_iter();
+        let fatal = SigSet::from_iter(fatal.filter(|signal| !self.muted.contains(*signal)));
+        fatal.thread_unblock().expect("the set is valid");
+        let result = work();
+        fatal.thread_block().expect("the set is valid");
+        result
+    }
+
     /// Makes SIGHUP mean "reload" from now on. The signal then neither terminates distdbctl nor
     /// reaches the user's command.
     ///

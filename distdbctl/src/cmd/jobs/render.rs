@@ -77,7 +77,7 @@ struct RenderLoop<'a> {
 
 impl RenderLoop<'_> {
     fn once(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-        let text = self.content.fill(output).map_err(RenderError::into_cli_error)?;
+        let text = self.fill(output).map_err(RenderError::into_cli_error)?;
         Ok(match self.target.update(&text, &mut self.hooks, &mut || false, output)? {
             RenderWriteOutcome::Done => CliExitCode::DONE,
             RenderWriteOutcome::ReloadFailed(exit) => exit,
@@ -89,6 +89,11 @@ impl RenderLoop<'_> {
                 CliExitCode::FOUND_SOMETHING
             }
         })
+    }
+
+    /// Renders the template, which may take seconds. No hook is running, so a signal need not wait.
+    fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
+        self.signals.killable(|| self.content.fill(output))
     }
 
     fn follow(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
@@ -137,7 +142,7 @@ impl RenderLoop<'_> {
         let pause =
             self.retry.take().map_or(RETRY_PAUSES.0, |(_, pause)| RETRY_PAUSES.1.min(pause * 2));
         let file = self.target.name();
-        let (warning, needs_retry) = match self.content.fill(output) {
+        let (warning, needs_retry) = match self.fill(output) {
             Ok(text) => {
                 let warning = self.deliver(&text, output)?;
                 let has_failed = warning.is_some();
