@@ -14,6 +14,7 @@ mod compiler;
 mod filters;
 mod functions;
 mod methods;
+mod nesting;
 mod operators;
 mod predicates;
 mod prefix_map;
@@ -269,6 +270,7 @@ fn environment<'a>() -> Environment<'a> {
     environment.set_unknown_method_callback(methods::call);
     environment.add_function("dict", maps::dict);
     environment.add_function("joiner", minijinja_contrib::globals::joiner);
+    environment.add_function("namespace", nesting::namespace);
     environment.add_function("range", range::range);
     // MiniJinja's `debug()` would print values of any size, without counting steps.
     environment.remove_global("debug");

@@ -40,8 +40,59 @@ repeated() {
     done
     echo "{% set a = [] %}$(repeated 60 '{% set a = a + a %}'){{ a }}" >template
     [ "$(ctl render --jinja template - --once)" = '[]' ]
-    nested='{% set ns = namespace(a=1) %}{% for i in range(99999) %}{% set ns.a = [ns.a] %}{% endfor %}'
-    is_refused 'nested too deeply' render --jinja <(echo "$nested") - --once
+}
+
+# Prints a template that runs these statements so many times, with a list in `ns.a`.
+looped() {
+    echo "{% set ns = namespace(a=[1]) %}{% for i in range($1) %}$2{% endfor %}"
+}
+
+@test "no template builds a value that overflows the stack" {
+    for deeper in '[ns.a]' '[ns.a] + []' '(ns.a,) + ()' '{"a": ns.a}' 'dict(a=ns.a)' 'ns.a | zip' \
+        'ns.a | slice(1)' 'ns.a | batch(1)'; do
+        is_refused 'nested too deeply' render --jinja <(looped 99999 "{% set ns.a = $deeper %}") - --once
+        is_refused 'nested too deeply' render --jinja \
+            <(looped 0 && echo '{% set a = [1] %}' && repeated 200 "{% set a = ${deeper//ns./} %}") - --once
+    done
+    for link in n '[n]' 'n if true else 1 + 1' "[n]$(repeated 31 ' + [1]')"; do
+        grow="{% set n = namespace() %}{% set last = ns.last | default(ns) %}{% set last.next = $link %}"
+        is_refused namespaces render --jinja <(looped 99999 "$grow{% set ns.last = n %}") - --once
+    done
+    is_refused namespaces render --jinja \
+        <(looped 99999 '{% for j in [ns.a] %}{% set ns.a = loop %}{% endfor %}') - --once
+    cycle='{% set b = namespace() %}{% set list = [b] %}{% set b.b = b %}'
+    for arguments in 'b, 1' '*list'; do
+        is_refused 'nested too deeply' render --jinja <(looped 2 "$cycle{{ loop.changed($arguments) }}") - --once
+    done
+}
+
+@test "a list that is derived from itself many times keeps its items" {
+    for same in 'ns.a[:]' 'ns.a * 1' 'ns.a | reverse' 'ns.a | chain([])' 'ns.a + []'; do
+        looped 30000 "{% set ns.a = $same %}" >template
+        [ "$(echo '{{ ns.a }}' | cat template - | ctl render --jinja /dev/stdin - --once)" = '[1]' ]
+    done
+}
+
+@test "passing on a namespace, a loop or a long list takes few steps" {
+    start='{% set long = range(9999) | list %}{% macro m(a, b) %}{{ caller() }}{% endmacro %}'
+    body='{% with a = long, b = loop %}{% call m(a, ns) %}{% set ns.a = a %}{% endcall %}{% endwith %}'
+    ctl render --jinja <(echo "$start" && looped 2000 "$body") - --once
+}
+
+# The process has used half a second of processor time.
+is_busy() {
+    (($(cut -d ' ' -f 14 "/proc/$1/stat") >= 50))
+}
+
+@test "TERM ends an evaluation" {
+    # This takes long, because compiling a pattern counts as one step.
+    looped 99999 '{{ ns.a | first }}{{ "b" is search("\\w{50}" ~ i) }}' >template
+    background "$bin/distdbctl" render --jinja template file --once
+    eventually is_busy "$helper"
+    kill -TERM "$helper"
+    status=0
+    wait "$helper" || status=$?
+    [[ $status == 143 && ! -e file ]]
 }
 
 @test "a chain of elif or of operators is limited" {
@@ -61,6 +112,8 @@ repeated() {
         is_refused 'more than 1000 operators' render --jinja "$template" - --once
     done
     is_refused tokens render --jinja <(repeated 200000 '{{ 1 }}') - --once
+    is_refused tokens render --jinja <(echo "{{ 1$(repeated 199000 '<1') }}") - --once
+    is_refused items render --jinja <(echo '{{ ("a" * 9000000) | zip("a" * 9000000) }}') - --once
 }
 
 @test "a file of very many tiny parts is refused" {
@@ -74,6 +127,11 @@ repeated() {
     done
     seq -f K%.0f=1 1000001 >many.env
     is_refused 'more than 1000000 names' import many.env
+    [ -x /usr/bin/time ] || skip 'GNU time is not installed'
+    sed -i 1d many.env
+    expect 65 /usr/bin/time -qf %M -o kilobytes "$bin/distdbctl" apply many.env app/
+    [[ $stderr == *'limited to 20000'* ]]
+    (($(<kilobytes) < 100000 + $(wc -c <many.env) / 50))
 }
 
 @test "names and variables can't multiply a file's size" {

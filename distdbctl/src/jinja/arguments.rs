@@ -107,9 +107,9 @@ pub(super) fn check_length(bytes: usize) -> Result<(), Error> {
     if bytes > TEXT_BYTES_MAX { Err(ErrorKind::WriteFailure.into()) } else { Ok(()) }
 }
 
-/// The most items of a list that a template builds. Adding and repeating lists is lazy, and so
+/// The most items of a list that a template builds. Adding lists is lazy, and so
 /// costs no steps; but the result takes time and memory when it is used.
-const ITEMS_MAX: usize = 1_000_000;
+pub(super) const ITEMS_MAX: usize = 1_000_000;
 
 pub(super) fn check_count(items: usize) -> Result<(), Error> {
     if items > ITEMS_MAX {

@@ -18,7 +18,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::jinja::arguments::{self, bind, invalid};
 use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
-use crate::jinja::{methods, operators, prefix_map, range, string_format, truth};
+use crate::jinja::{methods, nesting, operators, prefix_map, range, string_format, truth};
 
 /// A Jinja filter: its names, separated by spaces, and its implementation. The implementation never
 /// gets an undefined argument, because those cause an error first.
@@ -48,9 +48,11 @@ const SPECIAL: &[StatefulJinjaFilter] = &[
     ("extract", extract),
     ("format", string_format::percent),
     ("groupby", groupby),
+    ("items", items),
     ("join", join),
     ("mandatory", mandatory),
     ("map", map),
+    ("reverse", reverse),
     ("string", string),
     ("sum", sum),
     ("ternary", ternary),
@@ -99,13 +101,21 @@ pub(super) fn add(to: &mut Environment<'_>) {
             for list in all.iter().take(lists) {
                 python::iterable(list).map(drop)?;
             }
+            if name != "last" {
+                arguments::check_count(all.iter().filter_map(Value::len).max().unwrap_or(0))?;
+            }
             if name == "chain" {
                 arguments::check_count(all.iter().filter_map(Value::len).sum())?;
             }
             if name == "slice" && all.get(1).and_then(python::as_float).is_some() {
                 return Err(invalid("slice takes an integer; divide with //"));
             }
-            filter.call(state, &all.iter().map(range::listed).collect::<Result<Vec<_>, _>>()?)
+            let all = all.iter().map(range::listed).collect::<Result<Vec<_>, _>>()?;
+            let result = filter.call(state, &all)?;
+            match name {
+                "chain" | "slice" | "zip" => nesting::check(state, nesting::copied(&result)?),
+                _ => Ok(result),
+            }
         });
     }
     select::add(to);
@@ -130,6 +140,15 @@ fn printable(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
 fn string(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let text = printable(state, arguments::only(arguments)?.value()?)?;
     markup::like(&text, text.to_string().into())
+}
+
+fn items(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let items = Value::from_function(library::items).call(state, arguments)?;
+    nesting::items_of(state, &arguments[0], items)
+}
+
+fn reverse(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    nesting::eager(Value::from_function(library::reverse).call(state, arguments)?)
 }
 
 fn default(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
@@ -211,6 +230,7 @@ fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let items = lists::attributes(&all, &attribute)?.into();
     Value::from_function(library::sum)
         .call(state, &[items, ().into(), start.given.unwrap_or(0.into())])
+        .and_then(nesting::eager)
 }
 
 /// The filter `groupby`. MiniJinja's version would form a group of the items that lack the

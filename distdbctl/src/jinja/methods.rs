@@ -6,7 +6,7 @@ use minijinja_contrib::pycompat::unknown_method_callback as library;
 
 use crate::jinja::arguments::{JinjaCallArgument, bind, check_count, invalid, only};
 use crate::jinja::filters::{lists, markup};
-use crate::jinja::{prefix_map, python, range, string_format};
+use crate::jinja::{nesting, prefix_map, python, range, string_format};
 
 /// The space-separated names of the supported methods of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
@@ -125,6 +125,10 @@ pub(super) fn call(
             let position =
                 python::defined(state, value)?.try_iter()?.position(|candidate| candidate == *item);
             position.map(Value::from).ok_or_else(|| invalid("the item is not in the list"))
+        }
+        ("items", []) => {
+            let items = library(state, value, name, &[])?;
+            nesting::items_of(state, value, items)
         }
         ("keys" | "values", []) => {
             let shared = if name == "keys" { prefix_map::names } else { prefix_map::values };

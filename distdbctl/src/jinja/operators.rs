@@ -9,29 +9,32 @@ use minijinja::{Environment, Error, State, Value};
 use crate::jinja::arguments::{check_count, check_length, invalid};
 use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
-use crate::jinja::{methods, prefix_map, range, truth};
+use crate::jinja::{methods, nesting, prefix_map, range, truth};
 
 /// The cache slot to put into an `ApplyFilter` or `PerformTest` instruction so that MiniJinja looks
 /// up the filter or test by name each time.
 pub(super) const UNCACHED: u8 = !0;
 
 // The names of the internal filters. They are not identifiers, so no template can call them.
+pub(super) const ARGUMENTS: &str = "(arguments)";
 pub(super) const CHAIN: &str = "<<";
 pub(super) const CHAIN_IN: &str = "(in<)";
 pub(super) const CHAIN_EQUAL: &str = "(==<)";
 pub(super) const CHAINED: &str = "(chained)";
 pub(super) const CONCAT: &str = "~";
+pub(super) const EAGER: &str = "(eager)";
 pub(super) const EQUAL: &str = "==";
 pub(super) const FIELD: &str = "(field)";
+pub(super) const HELD: &str = "(held)";
 pub(super) const IN: &str = "(in)";
 pub(super) const INDEX: &str = "[]";
 pub(super) const ITERABLE: &str = "(for)";
 pub(super) const LIKE: &str = "(like)";
 pub(super) const MAP: &str = "{}";
+pub(super) const NESTED: &str = "(nested)";
 pub(super) const POWER: &str = "**";
 pub(super) const PRODUCT: &str = "*";
 pub(super) const REMAINDER: &str = "%";
-pub(super) const SIZE: &str = "(size)";
 pub(super) const SKIPPED: &str = "(skipped)";
 pub(super) const SLICE: &str = "[:]";
 pub(super) const SUM: &str = "+";
@@ -74,9 +77,13 @@ pub(super) fn add(to: &mut Environment<'_>) {
     add_equality(to);
     to.add_filter(TRUTH, truth::is_true);
     to.add_filter(CHAINED, chained);
-    to.add_filter(SIZE, |state: &State<'_, '_>, value: Value| {
-        python::check_size(state, &value).map(|()| value)
+    // This filter gets a list of a method's object and its arguments, and checks the arguments.
+    to.add_filter(ARGUMENTS, |state: &State<'_, '_>, all: Value| {
+        python::check_size(state, &all.try_iter()?.skip(1).collect()).map(|()| all)
     });
+    to.add_filter(NESTED, nesting::check);
+    to.add_filter(EAGER, nesting::eager);
+    to.add_filter(HELD, nesting::check_held);
     to.add_filter(CONCAT, concat);
     to.add_filter(FIELD, methods::check_field);
     // This internal filter is applied to the subject of each `for` loop. It turns a string into a
@@ -254,7 +261,8 @@ fn build_map(state: &State<'_, '_>, parts: &Value) -> Result<Value, Error> {
         }
         python::check_size(state, name)?;
     }
-    Ok(Value::from_pairs(parts.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone()))))
+    let pairs = parts.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+    nesting::check(state, Value::from_pairs(pairs))
 }
 
 fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {

@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, State, Value};
 
-use crate::formats::tree::DEPTH_MAX;
 use crate::jinja::arguments::{check_count, invalid};
+use crate::jinja::nesting;
 use crate::jinja::range::is_range;
 
 /// Returns a template's `value`, or fails if it or any part of it is undefined. As an exception,
@@ -46,8 +46,9 @@ fn walk(
     if must_be_defined && value.is_undefined() {
         return Err(Error::new(ErrorKind::UndefinedError, "an item or a field is undefined"));
     }
-    if depth > DEPTH_MAX {
-        return Err(invalid("the value is nested too deeply"));
+    nesting::check_depth(depth)?;
+    if depth > 0 {
+        nesting::check_held(state, value)?;
     }
     if is_list(value) || is_map(value) {
         for item in value.try_iter()?.checked() {
@@ -71,8 +72,12 @@ pub(super) fn is_map(value: &Value) -> bool {
 
 /// Whether `value` is a real map. MiniJinja also reports loops, macros and namespaces as maps.
 pub(super) fn is_dict(value: &Value) -> bool {
-    let name = value.as_object().and_then(|object| object.type_name().rsplit("::").next());
-    is_map(value) && !matches!(name, Some("Loop" | "Macro" | "Namespace"))
+    is_map(value) && !matches!(type_name(value), Some("Loop" | "Macro" | "Namespace"))
+}
+
+/// Returns the name of the Rust type behind a map. MiniJinja does not export its own types.
+pub(super) fn type_name(value: &Value) -> Option<&str> {
+    value.as_object().filter(|_| is_map(value))?.type_name().rsplit("::").next()
 }
 
 /// Returns `value` as a number, or `None` if it is not one. As in Python, booleans count as 0 and

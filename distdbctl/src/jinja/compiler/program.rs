@@ -11,8 +11,8 @@ use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
 use crate::jinja::compiler::original_code::OriginalCode;
 use crate::jinja::compiler::statements::JinjaStatementCompiler;
 use crate::jinja::operators::{
-    CHAIN, CHAIN_EQUAL, CHAIN_IN, CHAINED, CONCAT, EQUAL, FIELD, IN, INDEX, ITERABLE, LIKE, MAP,
-    POWER, PRODUCT, REMAINDER, SIZE, SLICE, SUM, TRUTH, UNCACHED, UNEQUAL,
+    ARGUMENTS, CHAIN, CHAIN_EQUAL, CHAIN_IN, CHAINED, CONCAT, EAGER, EQUAL, FIELD, HELD, IN, INDEX,
+    ITERABLE, LIKE, MAP, NESTED, POWER, PRODUCT, REMAINDER, SLICE, SUM, TRUTH, UNCACHED, UNEQUAL,
 };
 use crate::jinja::{TemplateError, methods};
 
@@ -171,7 +171,7 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to), DiscardTop]
         }
         Instruction::Add => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
-        Instruction::Mul => after(PRODUCT),
+        Instruction::Mul => [after(PRODUCT), vec![filter(EAGER, 1)]].concat(),
         Instruction::Pow => vec![old, filter(POWER, 1)],
         Instruction::BuildMap(pairs) => {
             vec![Instruction::BuildList(Some(2 * pairs)), filter(MAP, 1)]
@@ -197,15 +197,21 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             }
             [steps, vec![old]].concat()
         }
-        // Through a namespace, a loop could nest a value so deeply that freeing it overflows the
-        // stack. Sums are exempt, so that collecting items in a list stays cheap.
-        Instruction::SetAttr(_)
-            if !matches!(code.instructions[at as usize - 2], Instruction::Add) =>
-        {
-            vec![Swap, filter(SIZE, 1), Swap, old]
+        Instruction::BuildList(Some(1..)) | Instruction::BuildTuple(_) => {
+            vec![old, filter(NESTED, 1)]
         }
-        Instruction::CallMethod("changed", Some(2..)) => vec![filter(SIZE, 1), old],
-        Instruction::Slice => vec![filter(SLICE, 4), UnpackList(5), old, filter(LIKE, 2)],
+        // The filter checks a copy, because returning a list would take steps for its items.
+        Instruction::SetAttr(_) => vec![Swap, DupTop, filter(HELD, 1), DiscardTop, Swap, old],
+        // `loop.changed(...)` keeps its arguments, and compares them with the next ones.
+        Instruction::CallMethod("changed", count) => vec![
+            Instruction::BuildList(count.map(usize::from)),
+            filter(ARGUMENTS, 1),
+            Instruction::UnpackLists(1),
+            Instruction::CallMethod("changed", None),
+        ],
+        Instruction::Slice => {
+            vec![filter(SLICE, 4), UnpackList(5), old, filter(EAGER, 1), filter(LIKE, 2)]
+        }
         Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
         _ => vec![old],
     }

@@ -11,6 +11,9 @@ use crate::jinja::TemplateError;
 /// The most tokens in a template. Each takes about 200 bytes of memory during the compilation.
 const TOKENS_MAX: usize = 400_000;
 
+/// How many tokens an operator counts as, because it is compiled with checks of its operands.
+const OPERATOR_TOKENS: usize = 3;
+
 /// The most levels that `elif` and operators may add to the syntax tree, so that the recursion fits
 /// into the stack.
 const LEVELS_MAX: usize = 1_000;
@@ -36,8 +39,10 @@ pub(super) fn check(source: &str, syntax: &SyntaxConfig) -> Result<(), TemplateE
     let mut enclosing = Vec::new();
     let mut depth = ExpressionDepth::default();
     let mut begins_statement = false;
-    for (count, next) in tokenize(source, false, syntax.clone()).enumerate() {
+    let mut count = 0;
+    for next in tokenize(source, false, syntax.clone()) {
         let (token, span) = next?;
+        count += if is_operator(&token) || is_comparison(&token) { OPERATOR_TOKENS } else { 1 };
         match token {
             Token::Ident("if") if begins_statement => open_ifs.push(branches),
             Token::Ident("elif") if begins_statement => branches += 1,
@@ -61,7 +66,7 @@ pub(super) fn check(source: &str, syntax: &SyntaxConfig) -> Result<(), TemplateE
         depth.deepest = depth.deepest.max(depth.operators + depth.inner);
         let why = if branches + depth.outer + depth.deepest > LEVELS_MAX {
             format!("a chain has more than {LEVELS_MAX} operators or elifs; use a map or a loop")
-        } else if count >= TOKENS_MAX {
+        } else if count > TOKENS_MAX {
             format!("the template has more than {TOKENS_MAX} tokens; use a loop")
         } else {
             continue;
@@ -69,6 +74,11 @@ pub(super) fn check(source: &str, syntax: &SyntaxConfig) -> Result<(), TemplateE
         return Err(TemplateError { line: span.start_line.into(), why });
     }
     Ok(())
+}
+
+fn is_comparison(token: &Token<'_>) -> bool {
+    use Token::{Eq, Gt, Gte, Ident, Lt, Lte, Ne};
+    matches!(token, Eq | Ne | Lt | Lte | Gt | Gte | Ident("in"))
 }
 
 fn is_operator(token: &Token<'_>) -> bool {

@@ -157,8 +157,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         for (_, value) in &with.assignments {
             self.code.compile_expr(value);
         }
-        self.add([Instruction::BuildList(Some(count)), Instruction::UnpackList(count)]);
-        self.add([Instruction::PushWith]);
+        self.add(hidden_list(count));
+        self.add([Instruction::UnpackList(count), Instruction::PushWith]);
         for (name, _) in &with.assignments {
             self.code.compile_assignment(name);
         }
@@ -262,7 +262,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         let mut names = assigned(body);
         names.extend(assigned(&compiled(|code| code.compile_assignment(&for_loop.target))));
         self.add(names.iter().copied().chain(["loop"]).map(Lookup));
-        self.add([Instruction::BuildList(Some(names.len() + 1)), PushWith, StoreLocal(saved)]);
+        self.add(hidden_list(names.len() + 1));
+        self.add([PushWith, StoreLocal(saved)]);
         let restore = |outer_loop| {
             let values = [Lookup(saved), Instruction::UnpackList(names.len() + 1)];
             values.into_iter().chain(names.iter().copied().map(StoreLocal)).chain([outer_loop])
@@ -413,17 +414,16 @@ impl<'a> JinjaStatementCompiler<'a> {
     /// `caller`.
     fn call(&mut self, block: &CallBlock<'a>, span: Span) -> Result<(), TemplateError> {
         self.code.compile_expr(&block.call.expr);
-        self.add([Instruction::BuildList(Some(1))]);
+        self.add(hidden_list(1));
         let mut lists = 1;
         let mut named = Vec::new();
         for argument in &block.call.args {
             match argument {
                 CallArg::Pos(value) | CallArg::PosSplat(value) => {
                     self.code.compile_expr(value);
-                    self.add(
-                        matches!(argument, CallArg::Pos(_))
-                            .then_some(Instruction::BuildList(Some(1))),
-                    );
+                    if matches!(argument, CallArg::Pos(_)) {
+                        self.add(hidden_list(1));
+                    }
                     lists += 1;
                 }
                 CallArg::Kwarg(name, value) => named.push((Some(*name), value)),
@@ -439,10 +439,17 @@ impl<'a> JinjaStatementCompiler<'a> {
         self.build_macro(&block.macro_decl, span)?;
         self.code.set_line_from_span(span);
         self.add([Instruction::BuildKwargs(1), Instruction::MergeKwargs(named.len() + 1)]);
-        self.add([Instruction::BuildList(Some(1)), Instruction::UnpackLists(lists + 1)]);
+        self.add(hidden_list(1));
+        self.add([Instruction::UnpackLists(lists + 1)]);
         self.add([Instruction::CallObject(None), Instruction::Emit]);
         Ok(())
     }
+}
+
+/// Collects `count` values from the VM's stack into a list that the template can't reach. Unlike
+/// the template's own lists, which have their length in the instruction, it gets no check of depth.
+fn hidden_list<'a>(count: usize) -> [Instruction<'a>; 2] {
+    [Instruction::LoadConst(count.into()), Instruction::BuildList(None)]
 }
 
 fn finish_without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions<'a> {

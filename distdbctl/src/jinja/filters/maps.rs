@@ -5,6 +5,7 @@ use minijinja::{Error, State, Value};
 
 use crate::jinja::arguments::{self, bind, invalid};
 use crate::jinja::filters::{NamedJinjaFilter, lists};
+use crate::jinja::nesting;
 use crate::jinja::python::{self, is_list, is_map};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
@@ -18,6 +19,9 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
 pub(crate) fn dict(state: &State<'_, '_>, arguments: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut pairs = Vec::new();
     for argument in arguments.into_values() {
+        if argument.is_kwargs() {
+            nesting::check(state, argument.clone())?;
+        }
         if is_map(&argument) {
             pairs.extend(python::pairs(&argument)?);
             continue;
