@@ -6,6 +6,7 @@ mod history_size;
 pub(crate) mod input_file;
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::env;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -103,13 +104,15 @@ pub(crate) struct DaemonArgs {
     /// Create a new cluster from a backup, if the data directory is empty. PATH is a file, or a
     /// directory written by 'distdbctl backup --follow'
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
-    #[arg(value_parser = distdb_input::path::backup())]
+    #[arg(value_parser = distdb_input::path::backup_to_read())]
     pub(crate) restore: Option<PathBuf>,
 
     /// The point in time to restore: a revision, '10 min ago', '2026-01-31 12:00 local',
     /// 2026-01-31T12:00:00Z or @SECONDS [default: the newest]
-    #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true, value_parser = moment)]
-    pub(crate) at: Option<Moment>,
+    #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true)]
+    // An error counts only in a restore: a value that is left over must not prevent a start.
+    #[arg(value_parser = |text: &str| Ok::<_, Infallible>(moment(text)))]
+    pub(crate) at: Option<Result<Moment, String>>,
 
     /// With --restore or recover: continue above this revision, the highest that clients have seen
     #[arg(long, env = "DISTDB_REVISION_ABOVE", value_name = "N")]

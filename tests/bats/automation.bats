@@ -154,6 +154,8 @@ probes() {
         [[ ! -e $path && $stderr == *'put ./ before it'* ]]
         ctl backup ./$path
     done
+    ctl backup verify offsite:bucket
+    "$bin/distdbd" --node new --listen 127.0.0.1:0 --data-dir new --restore offsite:bucket --check-config
     ctl backup at-12:30
     expect 2 ctl backup --follow offsite:all
     expect 2 "$bin/distdb-etcd" migrate --from http://127.0.0.1:1 offsite:bucket/etcd

@@ -43,6 +43,10 @@ check_new() {
     [[ $stderr == *"${typed/ /T}Z"*"${typed/ /T}+01:00"* ]]
     start_node old --restore follow --at "$typed local"
     [ "$(ctl --node old get k)" = good ]
+    # A time that is left over from the restore is ignored, even if it has no zone.
+    kill_node old
+    start_node old --restore follow --at "$typed"
+    [ "$(ctl --node old get k)" = good ]
 }
 
 @test "a zone that the machine doesn't know is never taken for UTC" {

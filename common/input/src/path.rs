@@ -10,14 +10,21 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 const REMOTE_STORES: [&str; 9] =
     ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
 
-/// Returns the clap parser for the path of a backup, which refuses URLs and remote paths.
+const REFUSAL: &str = "expected a local path, not a URL or HOST:PATH; for off-site backups, see \
+                       distdbctl help restore. If it is a local path, put ./ before it";
+
+/// Returns the clap parser for the path of a new backup, which refuses URLs and remote paths.
 #[must_use]
 pub fn backup() -> impl TypedValueParser<Value = PathBuf> {
-    let refusal = "expected a local path, not a URL or HOST:PATH; for off-site backups, see \
-                   distdbctl help restore. If it is a local path, put ./ before it";
-    PathBufValueParser::new().try_map(move |path| {
-        if is_url(&path) || is_remote(&path) { Err(refusal) } else { Ok(path) }
-    })
+    PathBufValueParser::new()
+        .try_map(|path| if is_url(&path) || is_remote(&path) { Err(REFUSAL) } else { Ok(path) })
+}
+
+/// Returns the clap parser for the path of a backup to read, which refuses URLs. A path such as
+/// `host:file` does no harm here: it names a local file, or the read fails.
+#[must_use]
+pub fn backup_to_read() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| if is_url(&path) { Err(REFUSAL) } else { Ok(path) })
 }
 
 /// Whether `path` looks like a remote path of rclone or scp, such as `host:file`. A colon between

@@ -160,8 +160,10 @@ fn backup_to_restore(
         );
         return Ok(None);
     }
+    let at = args.at.clone().transpose();
+    let at = at.map_err(|why| DaemonError::Configuration(anyhow!("--at or DISTDB_AT: {why}")))?;
     let restored =
-        read_backup(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
+        read_backup(backup, at).with_context(|| format!("can't restore {}", backup.display()));
     restored.map(Some).map_err(DaemonError::Configuration)
 }
 

@@ -68,7 +68,7 @@ pub(crate) enum BackupCommand {
     /// Describe a backup, or list the times that a directory can restore; exit 7 if it is damaged
     Show {
         /// A file, a directory of --follow, or '-' for stdin
-        #[arg(value_parser = path::backup())]
+        #[arg(value_parser = path::backup_to_read())]
         path: PathBuf,
         /// List time spans and gaps, as on a terminal, instead of the full backups
         #[arg(long)]
@@ -77,7 +77,7 @@ pub(crate) enum BackupCommand {
     /// Print the keys of a backup as export does; it needs no daemon
     Export {
         /// A file, a directory of --follow, or '-' for stdin
-        #[arg(value_parser = path::backup())]
+        #[arg(value_parser = path::backup_to_read())]
         path: PathBuf,
         /// A time or a revision; default: the end of the backup
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = RevisionOrTime::read)]
@@ -89,7 +89,7 @@ pub(crate) enum BackupCommand {
     /// Restore a backup in memory, and check its hash; exit 7 if it is damaged
     Verify {
         /// A file, a directory of --follow, or '-' for stdin
-        #[arg(value_parser = path::backup())]
+        #[arg(value_parser = path::backup_to_read())]
         path: PathBuf,
     },
 }
