@@ -47,6 +47,20 @@ limited() {
     [ "$(ctl txn 'delete --start users/1 --end users/2')" = $'delete\t1' ]
 }
 
+@test "a transaction in JSON deletes no neighbour, and not the prefix /" {
+    puts 'users/1/name ann' 'users/10/name bob' '/registry/k v'
+    for prefix in users/1 /; do
+        expect 65 ctl txn '{"then":[{"op":"delete","prefix":"'$prefix'"}]}'
+        [[ $stderr == *start*end* ]]
+        nested='{"op":"transact","then":[{"op":"delete_range","prefix":"'$prefix'"}]}'
+        expect 65 ctl txn '{"op":"transact","then":['"$nested"']}'
+        [[ $stderr == *start*end* && $(ctl list --count) == 3 ]]
+    done
+    ctl txn '{"then":[{"op":"delete","prefix":"users/1/"}]}'
+    ctl txn '{"op":"transact","then":[{"op":"delete_range","start":"/","end":"0"}]}'
+    [ "$(ctl list)" = $'users/10/name\tbob' ]
+}
+
 @test "a neighbour is found in each mode, among binary keys, and after many plain keys" {
     for other in causal broadcast; do
         ctl mode set $other/ $other

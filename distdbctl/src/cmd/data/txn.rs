@@ -112,7 +112,7 @@ fn explain_old_version(request: &Request, error: CliError) -> CliError {
 }
 
 /// Parses a transaction, given as text or as the protocol's JSON object. Also returns the
-/// operand of each `delete --prefix` in a text.
+/// prefixes that it deletes.
 fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     if text.trim().is_empty() {
         let failure = Failure::bad_request("the transaction is empty");
@@ -128,6 +128,7 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     if members.get("op").is_none_or(|op| op != "transact" && op != "transact_fenced") {
         members.insert("op".to_owned(), "txn".into());
     }
+    let members = serde_json::Value::Object(members);
     let line = serde_json::to_vec(&members).expect("it was just parsed");
     let call = Call::parse(&line).map_err(|error| error.failure)?;
     if client::txn::general(&call.request).as_ref().is_some_and(orders_number_as_bytes) {
@@ -135,7 +136,23 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
         let hint = r#"for numbers, write "target":"number"; for bytes, use bytes(KEY) in a text"#;
         return Err(failure.with_hint(hint).into());
     }
-    Ok((call, Vec::new()))
+    let prefixes = deleted_prefixes(&members);
+    if prefixes.iter().any(|prefix| prefix == "/") {
+        let hint = r#"to delete those keys, use delete_range with "start":"/","end":"0""#;
+        return Err(Failure::bad_request("a prefix is only a slash").with_hint(hint).into());
+    }
+    Ok((call, prefixes))
+}
+
+/// Returns the prefixes that a transaction or step in JSON deletes as a whole, at any level. The
+/// parsed request can't tell, because it holds a prefix in the same way as a range.
+fn deleted_prefixes(step: &serde_json::Value) -> Vec<String> {
+    let is_deletion = step["op"] == "delete" || step["op"] == "delete_range";
+    if is_deletion && step["start"].is_null() && step["end"].is_null() {
+        return Vec::from_iter(step["prefix"].as_str().map(str::to_owned));
+    }
+    let branches = ["then", "else"].into_iter().filter_map(|name| step[name].as_array());
+    branches.flatten().flat_map(deleted_prefixes).collect()
 }
 
 fn is_json(text: &str) -> bool {
