@@ -62,6 +62,16 @@ export app/ --format env
 END
 }
 
+@test "off a terminal, no parse error repeats a value" {
+    echo 'password: !tiger' >app.yaml
+    expect 65 ctl apply app.yaml app/
+    [[ $stderr == *quotes* && $stderr != *tiger* ]]
+    expect 65 ctl txn '{"then":[{"op":"put","key":"pin","value":31337}]}'
+    [[ $stderr == *'integer, expected a string'* && $stderr != *31337* ]]
+    expect 65 ctl import <<<'{"key":"k","value":"v","element":"tiger"}'
+    [[ $stderr == *element* && $stderr != *tiger* ]]
+}
+
 @test "on a terminal, a suggestion keeps a plain value" {
     run script -qec "$bin/distdbctl put k two words" /dev/null
     [[ $output == *"put k 'two words'"* ]]

@@ -20,11 +20,23 @@ const SHOWN_CHARS: usize = 5;
 /// number is longer, so a longer value may be a secret.
 const TYPED_VALUE_BYTES_MAX: usize = 48;
 
-/// Applies [`in_message`] to the message and the hint of `error`.
+/// Off a terminal, removes values from the message and the hint of `error`.
 pub(crate) fn in_error(error: CliError, words: &[OsString]) -> CliError {
-    let message = in_message(&error.message, words);
+    let message = in_message(&without_mistyped_value(&error.message), words);
     let hint = error.hint.as_deref().map(|hint| in_message(hint, words).into());
     CliError { message, hint, ..error }
+}
+
+/// Off a terminal, removes the value that serde quotes in a message about JSON, as in
+/// `invalid type: string "secret", expected a sequence`.
+fn without_mistyped_value(message: &str) -> String {
+    let shortened = || {
+        let start = message.find("invalid type: ").or_else(|| message.find("invalid value: "))?;
+        let end = message.rfind(", expected ")?;
+        let quote = start + message.get(start..end)?.find(['`', '"'])?;
+        Some(format!("{}{}", message[..quote].trim_end(), &message[end..]))
+    };
+    hides_values().then(shortened).flatten().unwrap_or_else(|| message.to_owned())
 }
 
 /// Off a terminal, removes from `message` what follows `=` in each operand among `words`. The user

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
+use crate::formats::excerpt::excerpt;
 use crate::formats::tree::{
     ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, NodeCount, check_depth,
 };
@@ -198,6 +199,9 @@ fn check_tag(tag: &Tag, line: u64) -> Result<(), ConfigTreeParseError> {
     if tag.is_yaml_core_schema() && ["str", "seq", "map"].contains(&tag.suffix.as_str()) {
         return Ok(());
     }
-    let why = format!("the tag !{} is not supported; if it is text, put it in quotes", tag.suffix);
+    // An unquoted password that begins with `!` is read as a tag.
+    let is_known = tag.is_yaml_core_schema() || tag.suffix == "vault";
+    let name = if is_known { tag.suffix.clone() } else { excerpt(&tag.suffix) };
+    let why = format!("the tag !{name} is not supported; if it is text, put it in quotes");
     Err(ConfigTreeParseError::new(line, why))
 }
