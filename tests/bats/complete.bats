@@ -113,6 +113,21 @@ puts() {
     holds node1 cache/k v
 }
 
+@test "import stores nothing from a file in which a later key is refused" {
+    ctl mode set cache/ broadcast
+    for fields in '"key":"z","lease":7' '"key":"z","ttl":7' '"key":"cache/z","mode":"raft"' \
+        '"key":"z","sibling":true'; do
+        printf '{%s,"value":"v"}\n' '"key":"a"' "$fields" >lines
+        expect 65 ctl import lines
+        expect 65 ctl import <lines
+        [[ $stderr == *'line 2'* && $(ctl list --count) == 0 ]]
+    done
+    # Stdin is read from its position, and the keys before a truncation are rescued.
+    printf '%s\n' header '{"key":"a","value":"v"}' '{"key":"z","val' >lines
+    { read -r && expect 65 ctl import; } <lines
+    [ "$(ctl list)" = $'a\tv' ]
+}
+
 @test "exec runs its command with all keys of the folder, or not at all" {
     puts 'app/PORT 80' 'app/2FA on' "app/ ''" 'app-staging/PORT 81' 'dbHOST h'
     [ "$(ctl exec app -- env | grep -E 'PORT=|2FA=' | sort)" = $'2FA=on\nPORT=80' ]

@@ -43,6 +43,8 @@ pub(crate) struct ImportEntries {
     pub(crate) is_properties: bool,
     /// Whether a key that begins with `/` may follow a prefix that ends with one.
     pub(crate) takes_double_slash: bool,
+    /// Whether a key was refused because it should expire, but would become permanent.
+    pub(crate) has_refused_expiry: bool,
     waiting: VecDeque<ImportEntry>,
     has_had_any: bool,
     pub(crate) remarks: ImportWarnings,
@@ -56,6 +58,7 @@ impl ImportEntries {
             takes_binary: false,
             is_properties: false,
             takes_double_slash: false,
+            has_refused_expiry: false,
             waiting: VecDeque::new(),
             has_had_any: false,
             remarks: ImportWarnings::default(),
@@ -166,6 +169,7 @@ impl ImportEntries {
         let why =
             format!("key {} has a lease but no `ttl_ms`, so it would never expire", shown(key));
         let hint = "--partial leaves out such keys; to store them, add `ttl_ms` or remove `lease`";
+        self.has_refused_expiry = true;
         Err(wrong(line, &why).with_hint(hint))
     }
 

@@ -10,6 +10,7 @@
 mod documents;
 mod existing_keys;
 pub(crate) mod flags;
+mod precheck;
 mod reader;
 mod record;
 mod skipped_sets;
@@ -74,15 +75,21 @@ pub(crate) fn import(
     let file = import.file.as_deref();
     let on_conflict = import.on_conflict;
     let prefix = operands::prefix(import.prefix.as_deref())?;
-    let mut entries = ImportEntries::new(prefix.clone(), import.partial);
-    let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;
-    entries.is_properties = file.is_some_and(dotenv::is_properties);
-    entries.takes_binary = target.takes_binary;
-    let documents =
-        ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
+    let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix.clone())?;
+    let new_reader = || {
+        let mut entries = ImportEntries::new(prefix.clone(), import.partial);
+        entries.is_properties = file.is_some_and(dotenv::is_properties);
+        entries.takes_binary = target.takes_binary;
+        ImportDocumentReader::new(import.from, entries)
+    };
+    let is_text = import.from == Some(ImportFormat::Env);
+    if !is_text {
+        precheck::refuse_losses(file, new_reader(), &target)?;
+    }
+    let documents = ImportDocumentSplitter::new(pipeline::open(file)?, is_text);
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress_bar(bytes, output);
-    let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));
+    let shared = Arc::new(Mutex::new((new_reader(), target)));
     let source = KeyImporter {
         documents,
         shared: shared.clone(),

@@ -93,6 +93,11 @@ impl ImportDocumentReader {
         Ok(())
     }
 
+    /// Whether [`Self::read`] has failed because a key that should expire would become permanent.
+    pub(super) fn has_refused_expiry(&self) -> bool {
+        self.entries.has_refused_expiry
+    }
+
     pub(super) fn has_entries(&self) -> bool {
         self.flat_line.is_none() && !self.entries.is_empty()
     }

@@ -150,6 +150,7 @@ impl<'a> ImportRecord<'a> {
                 let why = format!("key {} has the unknown field `{}`", shown(&key), shown(name));
                 let hint =
                     "write `ttl_ms`, in milliseconds, or remove the field for a permanent key";
+                entries.has_refused_expiry = true;
                 return Err(wrong(self.line, &why).with_hint(hint));
             }
             entries.remarks.add_unknown(name, &key);

@@ -107,8 +107,8 @@ impl ImportTarget {
         &mut self,
         entry: ImportEntry,
     ) -> Result<Option<(Asked, InFlightImportKey)>, CliError> {
+        self.check_mode(&entry)?;
         let rule = self.modes.rule_of(entry.key.as_str());
-        check_mode(&entry, rule)?;
         let ImportEntry { line, key, value, mode, element, sibling, ttl_ms } = entry;
         let is_set = rule.resolver() == Some(Resolver::Set);
         if is_set
@@ -163,23 +163,24 @@ impl ImportTarget {
             InFlightImportKey { line, key, mode_change },
         )))
     }
-}
 
-/// Fails if an exported key would lose data under `rule`, which its prefix has in this cluster.
-fn check_mode(entry: &ImportEntry, rule: Rule) -> Result<(), CliError> {
-    let (why, hint) = if rule == Rule::Broadcast && entry.mode.is_some_and(Mode::has_log) {
-        (
-            "it is in broadcast mode here, and would vanish at a restart of the cluster",
-            "change the mode, or accept that by removing the field `mode`: jq -c 'del(.mode)'",
-        )
-    } else if entry.sibling && rule != Rule::Causal(Resolver::Siblings) {
-        (
-            "it has siblings, and its mode here would keep only one",
-            "run distdbctl mode set PREFIX causal, or keep one line and remove its field `sibling`",
-        )
-    } else {
-        return Ok(());
-    };
-    let message = format!("line {}, key {}: {why}", entry.line, shown(entry.key.as_str()));
-    Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into())
+    /// Fails if an exported key would lose data in the mode that its prefix has in this cluster.
+    pub(super) fn check_mode(&self, entry: &ImportEntry) -> Result<(), CliError> {
+        let rule = self.modes.rule_of(entry.key.as_str());
+        let (why, hint) = if rule == Rule::Broadcast && entry.mode.is_some_and(Mode::has_log) {
+            (
+                "it is in broadcast mode here, and would vanish at a restart of the cluster",
+                "change the mode, or accept that by removing the field `mode`: jq -c 'del(.mode)'",
+            )
+        } else if entry.sibling && rule != Rule::Causal(Resolver::Siblings) {
+            (
+                "it has siblings, and its mode here would keep only one",
+                "run distdbctl mode set PREFIX causal, or keep one line and remove its field `sibling`",
+            )
+        } else {
+            return Ok(());
+        };
+        let message = format!("line {}, key {}: {why}", entry.line, shown(entry.key.as_str()));
+        Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into())
+    }
 }
