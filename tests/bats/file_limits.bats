@@ -79,6 +79,10 @@ looped() {
     ctl render --jinja <(echo "$start" && looped 2000 "$body") - --once
 }
 
+@test "a namespace collects a text of 5,000 parts" {
+    ctl render --jinja <(looped 5000 '{% set ns.a = ns.a ~ "abcdefghij" %}') - --once
+}
+
 # The process has used half a second of processor time.
 is_busy() {
     (($(cut -d ' ' -f 14 "/proc/$1/stat") >= 50))

@@ -44,6 +44,12 @@ impl<'a> OriginalCode<'a> {
         matches!(self.operand(at), Some(LoadConst(_)))
     }
 
+    /// Whether the assignment `ns.a = b` at `at` surely assigns the result of `+` or `~`, which is
+    /// not a namespace.
+    pub(super) fn assigns_sum(&self, at: u32) -> bool {
+        matches!(self.operand(at - 1), Some(Instruction::Add | Instruction::StringConcat))
+    }
+
     /// Whether the condition at `at` surely tests a boolean, such as the result of a comparison.
     pub(super) fn has_boolean_operand(&self, at: u32) -> bool {
         use Instruction::{Eq, Gt, Gte, In, Lt, Lte, Ne};

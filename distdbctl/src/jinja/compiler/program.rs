@@ -201,7 +201,9 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             vec![old, filter(NESTED, 1)]
         }
         // The filter checks a copy, because returning a list would take steps for its items.
-        Instruction::SetAttr(_) => vec![Swap, DupTop, filter(HELD, 1), DiscardTop, Swap, old],
+        Instruction::SetAttr(_) if !code.assigns_sum(at) => {
+            vec![Swap, DupTop, filter(HELD, 1), DiscardTop, Swap, old]
+        }
         // `loop.changed(...)` keeps its arguments, and compares them with the next ones.
         Instruction::CallMethod("changed", count) => vec![
             Instruction::BuildList(count.map(usize::from)),
