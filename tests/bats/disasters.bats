@@ -207,14 +207,14 @@ outwait() {
     [[ $stderr == *nightly.unreadable* && -s nightly.unreadable ]]
 }
 
-@test "backup status does not count as a backup, and restore does not advise one" {
+@test "backup status writes no backup, and restore does not advise one" {
     start_single
     for word in status list ls help restore; do
-        expect 0 ctl backup $word
-        [[ -s $word && $stderr == *'does not count'* ]]
+        expect 2 ctl backup $word
+        [[ ! -e $word && $stderr == *"./$word"* ]]
     done
     expect 7 ctl health --backup-within 1h
-    ctl backup now
+    ctl backup ./now
     eventually ctl health --backup-within 1h
     for words in restore 'restore a b' 'snapshot restore'; do
         # shellcheck disable=SC2086  # They are several words.
@@ -253,7 +253,7 @@ outwait() {
     background "$bin/distdbctl" backup --follow follow 2>follow.log
     eventually compgen -G 'follow/*.backup'
     ctl put k before
-    expect 0 ctl get k --at "@$((EPOCHSECONDS + 60))"
+    expect 0 ctl get k --at now
     [[ $stderr != *'clock was wrong'* ]]
     ctl fault clock -- -2d
     is_behind() { ctl put k after && ctl call status | grep -q clock_set_back; }
@@ -263,12 +263,12 @@ outwait() {
         run --separate-stderr ctl $command '1h ago'
         [[ $stderr == *'a clock was wrong'* ]]
     done
-    is_warned() { ctl backup export follow --at "@$((EPOCHSECONDS + 60))" 2>&1 | grep -q 'clock was'; }
+    is_warned() { ctl backup export follow --at now 2>&1 | grep -q 'clock was'; }
     eventually is_warned
-    expect 0 ctl batch <<<"get k --at @$((EPOCHSECONDS + 60))"
+    expect 0 ctl batch <<<"get k --at now"
     [[ $stderr == *'a clock was wrong'* ]]
     ctl backup later
-    expect 0 ctl backup export later --at "@$((EPOCHSECONDS + 60))"
+    expect 0 ctl backup export later --at now
     [[ $stderr == *'a clock was wrong'* ]]
     eventually grep -q 'clocks of this machine and of the leader differ' follow.log
 }

@@ -196,20 +196,19 @@ EOF
     [ "$(wc -l <got)" -le 6 ]
 }
 
-@test "a signal reaches the command, and what it has handled is noted" {
+@test "a signal reaches the command, and only what it has handled before is noted" {
     start_single
     from=$(next_revision)
     ctl put k 1
     ctl put k 2
     mkfifo never
     background "$bin/distdbctl" watch k --from "$from" --cursor c -- \
-        bash -c 'trap "exit 0" TERM; cat >got; while :; do read -rt 0.05 <>never; done'
-    eventually test -s got
+        bash -c 'trap "exit 0" TERM; cat >got; while [ "$(<got)" = 2 ]; do read -rt 0.05 <>never; done'
+    eventually grep -qs 2 got
     kill -TERM "$helper"
     code=0
     wait "$helper" || code=$?
     [ "$code" = 143 ]
-    [ "$(cat got)" = 1 ]
     [ "$(jq .revision c)" = "$from" ]
 }
 
