@@ -253,7 +253,7 @@ fn check_power(power: Value) -> Result<Value, Error> {
 }
 
 /// Builds the map `{a: b, c: d}` from the list `[a, b, c, d]`.
-fn build_map(state: &State<'_, '_>, parts: &Value) -> Result<Value, Error> {
+fn build_map(state: &mut State<'_, '_>, parts: &Value) -> Result<Value, Error> {
     let parts = python::items(parts)?;
     for name in parts.iter().step_by(2) {
         if name.as_object().is_some() && !name.is_tuple() {

@@ -44,6 +44,12 @@ impl<'a> OriginalCode<'a> {
         matches!(self.operand(at), Some(LoadConst(_)))
     }
 
+    /// Whether the `a * b` at `at` surely repeats a string literal, and so gives no lazy list.
+    pub(super) fn repeats_text(&self, at: u32) -> bool {
+        matches!(self.operand(at), Some(LoadConst(_) | Lookup(_)))
+            && matches!(self.operand(at - 1), Some(LoadConst(left)) if left.as_str().is_some())
+    }
+
     /// Whether the assignment `ns.a = b` at `at` surely assigns the result of `+` or `~`, which is
     /// not a namespace.
     pub(super) fn assigns_sum(&self, at: u32) -> bool {

@@ -171,6 +171,7 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to), DiscardTop]
         }
         Instruction::Add => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
+        Instruction::Mul if code.repeats_text(at) => after(PRODUCT),
         Instruction::Mul => [after(PRODUCT), vec![filter(EAGER, 1)]].concat(),
         Instruction::Pow => vec![old, filter(POWER, 1)],
         Instruction::BuildMap(pairs) => {
@@ -212,7 +213,8 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             Instruction::CallMethod("changed", None),
         ],
         Instruction::Slice => {
-            vec![filter(SLICE, 4), UnpackList(5), old, filter(EAGER, 1), filter(LIKE, 2)]
+            // `EAGER` is last, because each filter that returns the copy takes steps for its items.
+            vec![filter(SLICE, 4), UnpackList(5), old, filter(LIKE, 2), filter(EAGER, 1)]
         }
         Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
         _ => vec![old],

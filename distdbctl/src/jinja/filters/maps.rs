@@ -16,7 +16,10 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
 ];
 
 /// The function `dict`. Unlike MiniJinja's version, it also accepts a list of pairs.
-pub(crate) fn dict(state: &State<'_, '_>, arguments: Rest<ValueOrKwargs>) -> Result<Value, Error> {
+pub(crate) fn dict(
+    state: &mut State<'_, '_>,
+    arguments: Rest<ValueOrKwargs>,
+) -> Result<Value, Error> {
     let mut pairs = Vec::new();
     for argument in arguments.into_values() {
         if argument.is_kwargs() {
