@@ -13,6 +13,7 @@ mod arguments;
 mod compiler;
 mod filters;
 mod functions;
+mod memory;
 mod methods;
 mod nesting;
 mod operators;
@@ -41,13 +42,14 @@ use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
 use crate::jinja::compiler::program::CompiledTemplate;
 use crate::jinja::compiler::{header, name_check};
 use crate::jinja::filters::maps;
+use crate::jinja::memory::MemoryLimit;
 use crate::jinja::render_error::RenderError;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// The most steps that one evaluation of a Jinja template may take, which bounds its time and
-/// memory. A step is one instruction, or 64 bytes of created data.
+/// The most steps that one evaluation of a Jinja template may take, which bounds its time. A
+/// step is one instruction, or 64 bytes of created data.
 ///
 /// This suffices to print a few lines for each of 100,000 keys. Unlike a timeout, it is the same on
 /// all machines.
@@ -67,6 +69,7 @@ const GUESSING_ROUNDS_MAX: usize = 3;
 #[derive(Debug)]
 pub(crate) struct JinjaTemplate {
     name: String,
+    source_bytes: usize,
     syntax: SyntaxConfig,
     literals: ExtractedJinjaLiterals,
     /// The line breaks at the end of the template.
@@ -124,6 +127,7 @@ impl JinjaTemplate {
         let ending = ending.to_owned();
         Ok(Self {
             name: name.to_owned(),
+            source_bytes: source.len(),
             syntax,
             literals,
             ending,
@@ -181,14 +185,15 @@ impl JinjaTemplate {
         snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
         node: &NodeName,
     ) -> Result<Vec<u8>, Error> {
+        let memory = MemoryLimit::start();
         for _ in 0..GUESSING_ROUNDS_MAX {
             let has_guessed = Arc::new(AtomicBool::new(false));
-            let outcome = self.evaluate(snapshot, Some(Arc::clone(&has_guessed)), node);
+            let outcome = self.evaluate(snapshot, Some(Arc::clone(&has_guessed)), node, &memory);
             if !has_guessed.load(Ordering::Relaxed) {
                 return outcome;
             }
         }
-        self.evaluate(snapshot, None, node)
+        self.evaluate(snapshot, None, node, &memory)
     }
 
     fn evaluate(
@@ -196,20 +201,32 @@ impl JinjaTemplate {
         snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
         has_guessed: Option<Arc<AtomicBool>>,
         node: &NodeName,
+        memory: &MemoryLimit,
     ) -> Result<Vec<u8>, Error> {
         let mut environment = environment();
         functions::add(&mut environment, snapshot, has_guessed, node);
         let program = CompiledTemplate::compile(&self.literals, &self.syntax)
             .expect("it has compiled before")
             .adapted(&self.literals);
-        let mut text = program.run(&environment).map_err(|error| {
+        let input_bytes = || {
+            let snapshot = snapshot.lock().expect("no holder panics");
+            let read =
+                snapshot.values().iter().map(|(key, value)| key.as_str().len() + value.len());
+            self.source_bytes + read.sum::<usize>()
+        };
+        let outcome = memory.enforce(input_bytes, |steps| {
+            environment.set_fuel(Some(steps));
+            let mut text = program.run(&environment)?;
+            header::restore_ending(&mut text, &self.ending);
+            Ok(text)
+        });
+        let text = outcome.map_err(|error| {
             if error.kind() != ErrorKind::UndefinedError {
                 return error;
             }
             let clearer = program.without_index_checks().run(&environment).err();
             clearer.filter(|clearer| clearer.line() == error.line()).unwrap_or(error)
         })?;
-        header::restore_ending(&mut text, &self.ending);
         arguments::check_length(text.len())?;
         Ok(text.into_bytes())
     }

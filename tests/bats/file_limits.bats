@@ -83,6 +83,41 @@ looped() {
     ctl render --jinja <(looped 5000 '{% set ns.a = ns.a ~ "abcdefghij" %}') - --once
 }
 
+@test "a loop can wrap or slice a list of 2,500 items in each iteration" {
+    for use in '{"all": all}.all[i]' 'dict(all=all).all[i]' 'namespace(all=all).all[i]' '[[all]][0][0][i]' \
+        '(all[i:] + all[:i])[0]'; do
+        { echo '{% set all = range(2500) | list %}' && looped 2500 "{{ $use }}"$'\n'; } >template
+        ctl render --jinja template - --once | cmp - <(seq 0 2499)
+    done
+    is_refused 'nested too deeply' render --jinja \
+        <(looped 200 '{% set ns.a = [ns.a] + range(100) | list %}') - --once
+}
+
+@test "a template holds at most 100 MB plus 20 times its input" {
+    [ -x /usr/bin/time ] || skip 'GNU time is not installed'
+    measured() { /usr/bin/time -qf %M -o kilobytes "$bin/distdbctl" render --jinja template file --once; }
+    start='{% set text = "a" * 100000 %}'
+    for holds in '{% set ns.a = ns.a + [text ~ i] %}' '{{ text }}'; do
+        { echo "$start" && looped 1000 "$holds"; } >template
+        expect 65 measured
+        [[ $stderr == *'70 MB of memory'* && ! -e file ]]
+        (($(<kilobytes) < 120000))
+    done
+    echo '{{ "a" * 30000000 }}' >template
+    measured
+    (($(<kilobytes) < 100000))
+    # What it has dropped does not count.
+    { echo "$start" && looped 1000 '{% set ns.a = text ~ i %}'; } >template
+    measured
+    (($(<kilobytes) < 100000))
+    # 3 MB of values allow 60 MB more.
+    for n in 1 2 3; do repeated 1000000 x | ctl put big/$n -; done
+    start+='{{ keys("big/") | length }}'
+    { echo "$start" && looped 1000 '{% set ns.a = ns.a + [text ~ i] %}'; } >template
+    measured
+    (($(<kilobytes) < 160000))
+}
+
 # The process has used half a second of processor time.
 is_busy() {
     (($(cut -d ' ' -f 14 "/proc/$1/stat") >= 50))
