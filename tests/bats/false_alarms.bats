@@ -61,8 +61,8 @@ write_steadily() {
         expect 65 ctl $command
         [[ $stderr == *'created in broadcast mode'* && $stderr != *'distdbctl mode'* ]]
     done
-    expect 0 ctl import --partial <<<'{"key":"k","value":"v","mode":"raft"}'
-    [[ $stderr == *'from raft mode'* && $stderr != *'distdbctl mode'* ]]
+    expect 65 ctl import --partial <<<'{"key":"k","value":"v","mode":"raft"}'
+    [[ $stderr == *'del(.mode)'* && $stderr != *'distdbctl mode'* ]]
 }
 
 @test "make cluster refuses a gateway for another mode before it starts a node" {

@@ -54,7 +54,7 @@ fn a_size_may_have_a_unit() {
 
 #[test]
 fn a_duration_without_a_unit_is_of_seconds() {
-    assert_eq!(duration("2"), duration("2s"));
+    assert_eq!(short_duration::<10>("2"), short_duration::<10>("2s"));
     assert_eq!(age("3600"), age("1h"));
 }
 
@@ -100,8 +100,8 @@ fn ordinary_spellings_give_the_same_settings() {
     let typed = "--mode Causal --fsync NEVER --log JSON --log-level Warning --quota 1.5gb \
                  --election-timeout 1.5 --at 2026-01-31T12:00+01:00";
     assert_eq!(
-        format!("{:?}", settings(typed).unwrap()),
-        format!("{:?}", settings(plain).unwrap())
+        format!("{:?}", settings(typed).expect("valid settings")),
+        format!("{:?}", settings(plain).expect("valid settings"))
     );
 }
 
@@ -114,7 +114,7 @@ fn a_number_that_may_be_in_another_unit_is_refused() {
         ("--history-age 24", "24h"),
         ("--seat-after 5M", "5m for minutes"),
     ] {
-        let error = settings(flag).unwrap_err().to_string();
+        let error = settings(flag).expect_err("two readings").to_string();
         assert!(error.contains(spelling), "{flag}: {error}");
     }
 }
