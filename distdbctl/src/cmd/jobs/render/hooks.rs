@@ -3,6 +3,8 @@
 use std::path::{self, Path};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
+
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::time_limit::CommandTimeLimit;
 use crate::term::error::CliError;
@@ -45,7 +47,7 @@ impl<'a> RenderHooks<'a> {
         let is_stopped_for_newer = exit.is_none() && self.command_timeout.is_none();
         self.check_hold_back =
             if is_stopped_for_newer { self.check_hold_back * 2 } else { HOLD_BACK_MAX };
-        Ok(exit.unwrap_or(CliExitCode::of_code(Some(TIMED_OUT))))
+        Ok(verdict(exit, self.runner.signals.ending()))
     }
 
     pub(super) fn reload(
@@ -56,7 +58,8 @@ impl<'a> RenderHooks<'a> {
     ) -> Result<CliExitCode, CliError> {
         let limit = self.limit("the reload", HOLD_BACK_MAX, is_newer_waiting);
         let exit = self.run(line, file, limit)?;
-        Ok(exit.unwrap_or(CliExitCode::of_code(Some(TIMED_OUT))))
+        // A forwarded SIGHUP asks for no stop, so it leaves the exit code to the command.
+        Ok(verdict(exit, self.runner.signals.ending().filter(|signal| *signal != Signal::SIGHUP)))
     }
 
     fn limit<'p>(
@@ -83,9 +86,16 @@ impl<'a> RenderHooks<'a> {
         // own directory.
         let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
         let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
-        let exit = self.runner.run_with_limit(&child::shell(line), &variables, limit)?;
-        // An interrupted hook may exit with 0 from a trap, without having done its work.
-        let interruption = self.runner.signals.ending().filter(|_| exit == Some(CliExitCode::DONE));
-        Ok(interruption.map(|signal| CliExitCode::of_signal(signal as i32)).or(exit))
+        self.runner.run_with_limit(&child::shell(line), &variables, limit)
+    }
+}
+
+/// Returns the result of a hook, whose `exit` is `None` if it has timed out. A hook that a signal has
+/// interrupted may exit with 0 from a trap, without having done its work.
+fn verdict(exit: Option<CliExitCode>, interruption: Option<Signal>) -> CliExitCode {
+    match (exit, interruption) {
+        (None, _) => CliExitCode::of_code(Some(TIMED_OUT)),
+        (Some(CliExitCode::DONE), Some(signal)) => CliExitCode::of_signal(signal as i32),
+        (Some(exit), _) => exit,
     }
 }

@@ -190,11 +190,11 @@ impl<'a> RenderOutputFile<'a> {
         let is_due = self.is_reload_due || mark.as_deref().is_some_and(Path::exists);
         let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
         let exit = hooks.reload(line, &self.args.file, is_newer_waiting)?;
-        self.is_reload_due = exit != CliExitCode::DONE;
+        self.is_reload_due = exit != CliExitCode::DONE || hooks.runner.signals.ending().is_some();
         self.was_removed_by_reload = self.is_missing();
         // After a successful reload, delete the marker file that says "a reload is pending". It may
         // be gone already, for example if the reload command has emptied the directory.
-        if let (CliExitCode::DONE, Some(mark)) = (exit, mark)
+        if let Some(mark) = mark.filter(|_| !self.is_reload_due)
             && let Err(error) = fs::remove_file(&mark)
             && error.kind() != ErrorKind::NotFound
         {
