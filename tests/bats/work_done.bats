@@ -202,7 +202,7 @@ END
 }
 
 @test "a restart waits 90 s by default" {
-    ctl exec --help | grep -A3 -e '--kill-after' | grep -q 90s
+    ctl exec --help | grep -A 3 -e '--kill-after' | grep -q 90s
 }
 
 @test "on a terminal, a job with 1,000 children under timeout is gone before the next holder" {
