@@ -15,5 +15,6 @@ pub(crate) mod prefix_update;
 pub(crate) mod prepared_request;
 pub(crate) mod printing;
 pub(crate) mod ranges;
+pub(crate) mod readable;
 pub(crate) mod rollout;
 pub(crate) mod undo_warning;

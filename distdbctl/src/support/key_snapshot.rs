@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use common::access::ROLE;
 use common::client::Patience;
 use common::key::Key;
 use common::modes::{Mode, ModeTable};
@@ -20,11 +19,12 @@ use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 use common::ops::status::Hello;
 
+use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::support::key_snapshot::prefetch::KeyPrefetcher;
-use crate::support::{binary_keys, prefix_checks};
+use crate::support::readable::{self, probe};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -254,7 +254,7 @@ impl LazyKeyValueSnapshot {
     fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
         match selection {
             Selection::Prefix(prefix) if self.is_limited => {
-                prefix_checks::require_readable(&mut self.client, prefix)
+                readable::require_readable(&mut self.client, prefix)
             }
             Selection::Prefix(_) | Selection::Key(_) => Ok(()),
         }
@@ -396,22 +396,4 @@ impl LazyKeyValueSnapshot {
 
 fn pairs(items: Vec<Item>) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
     items.into_iter().map(|item| answer::of(&item).map(|value| (item.key, value))).collect()
-}
-
-/// Returns whom to name in a message about the permission error `denial`. Normally that is "this
-/// user". If the error says that an agent's role lacks the permission, it is that role.
-pub(super) fn denied_party(denial: &CliError) -> &str {
-    let subject = denial.message.split_once(" lacks the right ").map(|(subject, _)| subject);
-    subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
-}
-
-/// Returns a key that stands for a whole prefix in a permission check. The user may read this key
-/// exactly if they may read all keys with the prefix. Returns `None` if `selection` is a single
-/// key.
-///
-/// The key is the prefix itself, because access rules match by prefix. The empty prefix is no valid
-/// key, so it is represented by U+10FFFF, which no rule names.
-pub(super) fn probe(selection: &Selection) -> Option<Key> {
-    let Selection::Prefix(prefix) = selection else { return None };
-    Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()
 }

@@ -11,13 +11,12 @@ use common::ops::reply::List;
 use common::ops::request::Request;
 use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
-use serde::de::IgnoredAny;
 
 use crate::formats::excerpt;
-use crate::support::{binary_keys, key_snapshot, prefix_update};
+use crate::support::readable::is_denial;
+use crate::support::{binary_keys, prefix_update};
 use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::CliOutputStreams;
+use crate::term::error::CliError;
 use crate::term::quoting::quoted;
 
 /// Whether `prefix` ends in a letter or digit, and so may end in the middle of a name.
@@ -179,38 +178,6 @@ pub(crate) fn refuse_other_modes(client: &mut CliNodeClient, span: &Span) -> Res
     Ok(())
 }
 
-/// Fails unless the user may read all keys with `prefix`. A node silently omits the forbidden keys
-/// from a list.
-pub(crate) fn require_readable(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
-    let Some(key) = key_snapshot::probe(&Selection::Prefix(prefix.to_owned())) else {
-        return Ok(());
-    };
-    match client.call_until::<IgnoredAny>(&Request::get(key, Some(Read::Stale)), client.deadline())
-    {
-        Err(error) if is_denial(&error) => {
-            let who = key_snapshot::denied_party(&error);
-            let message = format!(
-                "{who} lacks the right read for the whole prefix {prefix:?}, so the result would \
-                 be incomplete"
-            );
-            Err(CliError { message, ..error })
-        }
-        outcome => outcome.map(drop),
-    }
-}
-
-/// Prints a hint if the user may read only a part of `prefix`. It is for commands that, like
-/// `list`, show what the user may see.
-pub(crate) fn note_if_partly_hidden(
-    client: &mut CliNodeClient,
-    prefix: &str,
-    output: &CliOutputStreams,
-) {
-    if require_readable(client, prefix).as_ref().is_err_and(is_denial) {
-        output.note(&format!("only a part of the prefix {prefix:?} is readable, and is shown"));
-    }
-}
-
 /// Lists the keys of `range` until one `is_wanted`, and returns that key.
 fn find_key(
     client: &mut CliNodeClient,
@@ -232,8 +199,4 @@ fn find_key(
 /// Treats a denied read as one that has found nothing: a user may delete keys without seeing them.
 fn unless_denied<T: Default>(outcome: Result<T, CliError>) -> Result<T, CliError> {
     outcome.or_else(|error| if is_denial(&error) { Ok(T::default()) } else { Err(error) })
-}
-
-fn is_denial(error: &CliError) -> bool {
-    error.code == CliErrorCode::Node(ErrorCode::Denied)
 }

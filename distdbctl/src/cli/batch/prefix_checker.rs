@@ -5,7 +5,7 @@ use crate::cmd::cluster::access;
 use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
-use crate::support::{operands, prefix_checks};
+use crate::support::{operands, readable};
 use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
@@ -46,7 +46,7 @@ impl BatchPrefixChecker {
             _ => return,
         };
         if let Ok(prefix) = operands::prefix(read.as_deref()) {
-            prefix_checks::note_if_partly_hidden(&mut self.client, &prefix, &output());
+            readable::note_if_partly_hidden(&mut self.client, &prefix, &output());
         }
     }
 }

@@ -11,8 +11,8 @@ use common::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
 use crate::support::operands::RequiredPrefix;
-use crate::support::prefix_checks;
 use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
+use crate::support::{prefix_checks, readable};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -82,9 +82,9 @@ pub(crate) fn apply(
     let client = &mut CliNodeClient::new(globals)?;
     let now = PrefixSnapshot::read(client, &prefix, None)?;
     if args.prune {
-        prefix_checks::require_readable(client, &prefix)?;
+        readable::require_readable(client, &prefix)?;
     } else {
-        prefix_checks::note_if_partly_hidden(client, &prefix, output);
+        readable::note_if_partly_hidden(client, &prefix, output);
     }
     if args.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");

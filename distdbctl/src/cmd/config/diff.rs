@@ -12,7 +12,7 @@ use crate::support::flags::RevisionOrTime;
 use crate::support::prefix_update::{self, PrefixSnapshot};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::differences;
-use crate::support::{binary_keys, operands, prefix_checks};
+use crate::support::{binary_keys, operands, readable};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -71,7 +71,7 @@ pub(crate) fn diff_any(
     };
     let moments = [Some(diff.from.moment), diff.to.as_ref().map(|to| to.moment)];
     binary_keys::note_omitted(client, &Span::prefix(&prefix), &moments, output);
-    prefix_checks::note_if_partly_hidden(client, &prefix, output);
+    readable::note_if_partly_hidden(client, &prefix, output);
     Ok(exit)
 }
 

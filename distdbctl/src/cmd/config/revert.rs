@@ -17,10 +17,11 @@ use common::ops::request::Request;
 use crate::cmd::config::history::log;
 use crate::formats::excerpt;
 use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
-use crate::support::prefix_checks::{self, NeighbourSearch};
+use crate::support::prefix_checks::NeighbourSearch;
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::support::printing::{differences, items};
 use crate::support::ranges;
+use crate::support::readable;
 use crate::support::rollout::halts;
 use crate::term::arguments;
 use crate::term::client::{CliNodeClient, decode};
@@ -124,7 +125,7 @@ fn revert_prefix(
         now.add_binary(client)?;
         output.escape_controls();
     }
-    prefix_checks::require_readable(client, prefix)?;
+    readable::require_readable(client, prefix)?;
     let keys = then.settings.keys().chain(now.settings.keys());
     NeighbourSearch::among(prefix.as_bytes(), keys).refuse_neighbour()?;
     if then.settings.is_empty() && now.settings.is_empty() {

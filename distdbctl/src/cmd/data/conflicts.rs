@@ -12,9 +12,9 @@ use common::ops::{keys, reply};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;
-use crate::support::prefix_checks;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::{items, siblings};
+use crate::support::readable;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::CliNodeClient;
@@ -92,11 +92,7 @@ pub(crate) fn run(
     match command {
         ConflictsCommand::List { prefix } => {
             let exit = list(prefix.as_deref())?.run(client, output)?;
-            prefix_checks::note_if_partly_hidden(
-                client,
-                &operands::prefix(prefix.as_deref())?,
-                output,
-            );
+            readable::note_if_partly_hidden(client, &operands::prefix(prefix.as_deref())?, output);
             Ok(exit)
         }
         ConflictsCommand::Show { key } => show(&key)?.run(client, output),

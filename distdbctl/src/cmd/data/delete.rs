@@ -17,6 +17,7 @@ use crate::support::operands::prefix;
 use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
+use crate::support::readable;
 use crate::support::undo_warning::{self, BulkDeletion};
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::CliNodeClient;
@@ -162,7 +163,7 @@ fn delete_across_modes(
     if delete.takes_consensus() || !modes.modes.iter().any(|row| is_within(&row.prefix)) {
         return Err(refusal);
     }
-    prefix_checks::require_readable(client, prefix)?;
+    readable::require_readable(client, prefix)?;
     let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
     let mut all = reply::Delete::default();
     let mut other = client.another();

@@ -19,6 +19,7 @@ use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
 use crate::support::prefix_checks::{self, NeighbourSearch};
 use crate::support::prefix_update::modes;
+use crate::support::readable;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::CliNodeClient;
@@ -64,7 +65,7 @@ pub(crate) fn export(
     if export.naming != EnvNamingFlags::default() {
         return Err(CliError::usage("--upper and --allow need --format env"));
     }
-    prefix_checks::require_readable(client, &prefix)?;
+    readable::require_readable(client, &prefix)?;
     NeighbourSearch::at_node(client, prefix.as_bytes(), read)?.refuse_neighbour()?;
     let mut lookup = KeyMetadataLookup::new(client, &prefix, read)?;
     let mut lines = 0;
@@ -80,7 +81,7 @@ pub(crate) fn export(
         Ok(())
     })?;
     // Check again, because the access rules may have changed during the export.
-    prefix_checks::require_readable(client, &prefix)?;
+    readable::require_readable(client, &prefix)?;
     refuse_nothing(&prefix, lines)?;
     output.json(&ExportTrailer { end: true, lines })?;
     if let Some(why) = why_inconsistent {
@@ -144,7 +145,7 @@ fn export_variables(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let prefix = range.prefix.clone();
-    prefix_checks::require_readable(client, &prefix)?;
+    readable::require_readable(client, &prefix)?;
     let mut values = BTreeMap::new();
     client.pages(Request::List(range), |_, page: List| {
         for item in page.items {

@@ -19,7 +19,7 @@ use distdb_client::raw::Clock;
 use serde::Serialize;
 
 use crate::cmd::config::history::{HistoryArgs, cells, key_tail, prefix_tail};
-use crate::support::{binary_keys, operands, prefix_checks, prefix_update};
+use crate::support::{binary_keys, operands, prefix_update, readable};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -73,7 +73,7 @@ pub(crate) fn print(
                 &[Some(Moment::Revision(floor)), None],
                 output,
             );
-            prefix_checks::note_if_partly_hidden(client, &prefix, output);
+            readable::note_if_partly_hidden(client, &prefix, output);
             (floor, rows)
         }
     };

@@ -1,0 +1,66 @@
+//! Checks whether the user may read all keys with a prefix.
+
+use common::access::ROLE;
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Read, Selection};
+use common::ops::request::Request;
+use serde::de::IgnoredAny;
+
+use crate::term::client::CliNodeClient;
+use crate::term::error::{CliError, CliErrorCode};
+use crate::term::output::CliOutputStreams;
+
+/// Fails unless the user may read all keys with `prefix`. A node silently omits the forbidden keys
+/// from a list.
+pub(crate) fn require_readable(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
+    let Some(key) = probe(&Selection::Prefix(prefix.to_owned())) else {
+        return Ok(());
+    };
+    match client.call_until::<IgnoredAny>(&Request::get(key, Some(Read::Stale)), client.deadline())
+    {
+        Err(error) if is_denial(&error) => {
+            let who = denied_party(&error);
+            let message = format!(
+                "{who} lacks the right read for the whole prefix {prefix:?}, so the result would \
+                 be incomplete"
+            );
+            Err(CliError { message, ..error })
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Prints a hint if the user may read only a part of `prefix`. It is for commands that, like
+/// `list`, show what the user may see.
+pub(crate) fn note_if_partly_hidden(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    output: &CliOutputStreams,
+) {
+    if require_readable(client, prefix).as_ref().is_err_and(is_denial) {
+        output.note(&format!("only a part of the prefix {prefix:?} is readable, and is shown"));
+    }
+}
+
+pub(super) fn is_denial(error: &CliError) -> bool {
+    error.code == CliErrorCode::Node(ErrorCode::Denied)
+}
+
+/// Returns whom to name in a message about the permission error `denial`. Normally that is "this
+/// user". If the error says that an agent's role lacks the permission, it is that role.
+fn denied_party(denial: &CliError) -> &str {
+    let subject = denial.message.split_once(" lacks the right ").map(|(subject, _)| subject);
+    subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
+}
+
+/// Returns a key that stands for a whole prefix in a permission check. The user may read this key
+/// exactly if they may read all keys with the prefix. Returns `None` if `selection` is a single
+/// key.
+///
+/// The key is the prefix itself, because access rules match by prefix. The empty prefix is no valid
+/// key, so it is represented by U+10FFFF, which no rule names.
+pub(super) fn probe(selection: &Selection) -> Option<Key> {
+    let Selection::Prefix(prefix) = selection else { return None };
+    Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()
+}
