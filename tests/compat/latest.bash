@@ -13,6 +13,6 @@ excused() {
 excuses_are_well_formed() {
     awk '/^$/ { has_reason = 0; next }
         /^# ./ { has_reason = 1; next }
-        !has_reason || !/^(interface|example|test) ./ { print FILENAME ":" FNR ": " $0; is_wrong = 1 }
+        !has_reason || !/^(interface|example|output|test) ./ { print FILENAME ":" FNR ": " $0; is_wrong = 1 }
         END { exit is_wrong }' "$1"
 }

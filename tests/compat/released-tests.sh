@@ -15,15 +15,16 @@ rm -rf "$tree"
 cp -a "$cache/$latest/tree" "$tree"
 cd "$tree/tests/bats"
 
-# Empties the lines instead of deleting them, so that the numbers of the other lines still hold.
-leave_out_excused_examples() {
+# replace_excused KIND TEXT: replaces the lines instead of deleting them, so that the numbers of the
+# other lines still hold.
+replace_excused() {
     local page range
-    excused example | while read -r page range; do
+    excused "$1" | while read -r page range; do
         if ! [[ $range =~ ^[0-9]+(,[0-9]+)?$ && -n $(sed -n "${range}p" "$tree/$page") ]]; then
             echo "excuses.txt names the lines '$range' of $page, but $latest does not have them" >&2
             exit 1
         fi
-        sed -i "${range}s/.*//" "$tree/$page"
+        sed -i "${range}s/.*/$2/" "$tree/$page"
     done
 }
 
@@ -37,7 +38,8 @@ if excused test | grep -vxFf <(sed -n 's/^@test "\(.*\)" {$/\1/p' ./*.bats); the
     echo "excuses.txt lists the tests above, but $latest does not have them" >&2
     exit 1
 fi
-leave_out_excused_examples
+replace_excused example ''
+replace_excused output '...'
 trap end_leftovers EXIT
 
 # Its exit code can't tell an excused failure from another, so the verdict is read from the log.
