@@ -7,6 +7,7 @@ mod dollar_quote;
 #[path = "../../../distdbctl/src/cmd/data/txn/escapes.rs"]
 mod escapes;
 #[path = "../../../distdbctl/src/formats/excerpt.rs"]
+#[expect(dead_code, reason = "the grammar uses only a part of it")]
 mod excerpt;
 #[path = "../../../distdbctl/src/cmd/data/txn/grammar.rs"]
 mod grammar;
