@@ -169,7 +169,8 @@ pub(crate) fn refuse_other_modes(client: &mut CliNodeClient, span: &Span) -> Res
         let range = Range { read: Some(Read::Stale), ..range };
         let is_skipped = |key: &Key| span.has(key) && modes.mode_of(key.as_str()) == mode;
         if let Some(key) = unless_denied(find_key(client, range, is_skipped))? {
-            let (key, mode) = (excerpt::key(key.as_str()), mode.as_str());
+            let key = excerpt::key(key.as_str());
+            let mode = mode.as_str();
             let message = format!("{key} is in {mode} mode, but these flags need raft mode");
             let hint = "select only keys in raft mode, or use a plain list or delete --prefix";
             return Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into());

@@ -174,7 +174,7 @@ fn cluster_id(link: &mut Link<NodeConnector>, deadline: Deadline) -> Result<Clus
     }
 }
 
-/// Sends a read on behalf of a write, with the patience that the write has.
+/// Sends a read on behalf of a write, and retries it for as long as it would retry the write.
 fn read<R: DeserializeOwned>(
     link: &mut Link<NodeConnector>,
     request: Request,
