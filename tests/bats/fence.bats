@@ -154,6 +154,9 @@ END
         ctl mode set $side/causal/ causal
         ctl mode set $side/broadcast/ broadcast
     done
+    # A leader logs the time soon after its first lease, and from then on only while nobody writes.
+    ctl put expiring v --ttl 1
+    eventually lacks node1 expiring
     # Prints the results of all commands with the prefix $1, alone and as a batch, and the log's growth.
     cat >each <<'END'
 index() { distdbctl call status | jq .result.last_index; }
