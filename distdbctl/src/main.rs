@@ -46,7 +46,7 @@ fn main() -> ExitCode {
         return exit.into();
     }
     signals::note_inherited();
-    distdb_process::signals::exit_as_process_one();
+    distdb_service::signals::exit_as_process_one();
     // Stdout counts too, because `batch` prints its errors there.
     if !(stderr().is_terminal() && stdout().is_terminal()) {
         excerpt::hide_values();
@@ -87,6 +87,6 @@ fn main() -> ExitCode {
             exit
         }
     };
-    distdb_process::stderr::finish();
+    distdb_service::stderr::finish();
     signals::conclude(exit).into()
 }

@@ -26,8 +26,8 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use common::kv::agents::ABSENCE_MS_MAX;
 use common::time::millis;
-use distdb_process::probes;
-use distdb_process::server::ShutdownSignals;
+use distdb_service::probes;
+use distdb_service::server::ShutdownSignals;
 use tokio::sync::watch;
 
 use crate::agent::clients::AgentClientListener;

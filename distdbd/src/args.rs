@@ -26,7 +26,7 @@ use common::time::millis;
 use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
-use distdb_process::logging::LogFormat;
+use distdb_service::logging::LogFormat;
 
 /// The commonly used flags, which the short help (`-h`) shows.
 const SHORT_HELP_FLAGS: [&str; 7] =
@@ -64,8 +64,8 @@ pub(crate) struct DaemonArgs {
     pub(crate) node: NodeName,
 
     /// The address to listen on for peers; port 0 reuses the previous port or picks a free one, and
-    /// writes it to RUNTIME/NAME/peer.addr [default with --secret-file: all addresses, at the port of
-    /// --join]
+    /// writes it to RUNTIME/NAME/peer.addr [default with --secret-file: all addresses, at the port
+    /// of --join]
     #[arg(long, env = "DISTDB_LISTEN", value_name = "HOST:PORT", value_parser = address::listen)]
     pub(crate) listen: String,
 
@@ -128,17 +128,18 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = address::reachable)]
     pub(crate) advertise: Option<String>,
 
-    /// The data directory of this node [default: $DISTDB_DATA_DIR/NAME, else /var/lib/distdb/NAME for
-    /// root, else $XDG_STATE_HOME/distdb/NAME]
+    /// The data directory of this node [default: $DISTDB_DATA_DIR/NAME, else /var/lib/distdb/NAME
+    /// for root, else $XDG_STATE_HOME/distdb/NAME]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Accept a data directory that is a copy, or is marked as a twin. The original must not have run
-    /// since it was copied, and must never run again. Needed only once
+    /// Accept a data directory that is a copy, or is marked as a twin. The original must not have
+    /// run since it was copied, and must never run again. Needed only once
     #[arg(long, env = "DISTDB_MOVED", value_parser = switch)]
     pub(crate) moved: bool,
 
-    /// The directory for the sockets of nodes [default: /run/distdb for root, else $XDG_RUNTIME_DIR/distdb]
+    /// The directory for the sockets of nodes [default: /run/distdb for root, else
+    /// $XDG_RUNTIME_DIR/distdb]
     #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
     pub(crate) runtime_dir: Option<PathBuf>,
 
@@ -189,7 +190,8 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_SEGMENT_SIZE", value_name = "SIZE", default_value = "16M", value_parser = segment_size)]
     pub(crate) segment_size: u64,
 
-    /// How long the history of keys in raft mode is kept [default: 30d; 1h before cluster version 3]
+    /// How long the history of keys in raft mode is kept [default: 30d; 1h before cluster version
+    /// 3]
     #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = history_age)]
     pub(crate) history_age: Option<Duration>,
 
@@ -239,12 +241,13 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = short_duration::<10>)]
     pub(crate) slow_request: Duration,
 
-    /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is given
+    /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is
+    /// given
     #[arg(long, env = "DISTDB_METRICS", value_name = "[IP:]PORT", value_parser = address::local)]
     pub(crate) metrics: Option<SocketAddr>,
 
-    /// Write all events to this file, one JSON object per line, to compare them with the specification.
-    /// Restarts append to it; it grows without limit
+    /// Write all events to this file, one JSON object per line, to compare them with the
+    /// specification. Restarts append to it; it grows without limit
     #[arg(long, env = "DISTDB_TRACE", value_name = "FILE")]
     pub(crate) trace: Option<PathBuf>,
 

@@ -29,7 +29,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
 use common::protocol::RequestId;
-use distdb_process::probes::Probe;
+use distdb_service::probes::Probe;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;

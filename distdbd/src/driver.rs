@@ -31,7 +31,7 @@ use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::storage::snapshot::Kind;
 use common::time::{Time, millis};
-use distdb_process::server::ShutdownSignals;
+use distdb_service::server::ShutdownSignals;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use common::storage::is_full;
-use distdb_process::server::notify;
+use distdb_service::server::notify;
 use sd_notify::NotifyState;
 
 /// The reason why the daemon can't start or continue. Each variant has its own exit code.

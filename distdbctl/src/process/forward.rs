@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use distdb_process::signals::ENDING;
+use distdb_service::signals::ENDING;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};

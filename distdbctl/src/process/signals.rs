@@ -3,8 +3,8 @@
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 
-use distdb_process::signals::{ENDING, ignored};
-use distdb_process::stderr;
+use distdb_service::signals::{ENDING, ignored};
+use distdb_service::stderr;
 use nix::errno::Errno;
 use nix::libc::SI_KERNEL;
 use nix::sys::prctl;

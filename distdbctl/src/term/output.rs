@@ -304,14 +304,14 @@ fn write_line(line: &str) {
 }
 
 fn write_styled_line(line: &str) {
-    distdb_process::stderr::write(format!("{line}\n"));
+    distdb_service::stderr::write(format!("{line}\n"));
 }
 
 /// From now on, queues messages while stderr is blocked, and drops them if the queue is full.
 pub(crate) fn never_block() {
     let report =
         |lines| print_message(&format!("dropped {lines} messages, because stderr was blocked"));
-    distdb_process::stderr::never_block(report);
+    distdb_service::stderr::never_block(report);
 }
 
 fn unwritable(error: &io::Error) -> CliError {

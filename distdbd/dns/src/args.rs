@@ -8,8 +8,8 @@ use clap::Parser;
 use distdb_client::Config;
 use distdb_client::raw::discovery;
 use distdb_input::{address, duration};
-use distdb_process::logging::{self, LogFormat};
 use distdb_protocol::identity::NodeName;
+use distdb_service::logging::{self, LogFormat};
 use domain::base::Ttl;
 
 use crate::zone::DnsZone;
@@ -51,7 +51,8 @@ pub(crate) struct DnsArgs {
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) max_records: Option<u16>,
 
-    /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is given
+    /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is
+    /// given
     #[arg(long, env = "DISTDB_DNS_METRICS", value_name = "[IP:]PORT")]
     #[arg(value_parser = address::local)]
     pub(crate) metrics: Option<SocketAddr>,

@@ -28,8 +28,8 @@ use anyhow::Context;
 use distdb_client::Client;
 use distdb_input::address::UnresolvedHost;
 use distdb_input::flags;
-use distdb_process::server::{ShutdownSignals, notify};
-use distdb_process::{logging, probes};
+use distdb_service::server::{ShutdownSignals, notify};
+use distdb_service::{logging, probes};
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -46,7 +46,7 @@ const MISCONFIGURED: u8 = 78;
 const SCRAPES_MAX: usize = 8;
 
 fn main() -> ExitCode {
-    distdb_process::server::run(start)
+    distdb_service::server::run(start)
 }
 
 fn start() -> ExitCode {

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use distdb_process::metrics::MetricsPage;
-use distdb_process::probes::{self, Probe};
+use distdb_service::metrics::MetricsPage;
+use distdb_service::probes::{self, Probe};
 use domain::base::Ttl;
 use domain::base::iana::OptRcode;
 

@@ -16,7 +16,7 @@ use distdb_client::raw::discovery;
 use distdb_input::address::{self, UnresolvedHost};
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
-use distdb_process::logging::level;
+use distdb_service::logging::level;
 use hyper::Uri;
 
 use crate::logging::LogFormat;

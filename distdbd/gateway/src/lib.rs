@@ -39,5 +39,5 @@ pub mod status;
 mod tls;
 mod wire;
 
-pub use distdb_process::logging;
+pub use distdb_service::logging;
 pub use lifecycle::{GatewayRunError, serve};

@@ -14,7 +14,7 @@ use common::ops::failure::ErrorCode;
 use common::ops::status::Status;
 use distdb_client::Config;
 use distdb_client::tokio::Client;
-use distdb_process::server::{ShutdownSignals, notify};
+use distdb_service::server::{ShutdownSignals, notify};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, TcpSocket};

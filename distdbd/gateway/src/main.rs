@@ -9,7 +9,7 @@ use distdb_etcd::args::{self, Args, ParsedGatewayArgs};
 use distdb_etcd::migrate::MigrateArgs;
 use distdb_etcd::passwd::PasswdArgs;
 use distdb_etcd::{GatewayRunError, logging};
-use distdb_process::{huge_pages, server, signals};
+use distdb_service::{huge_pages, server, signals};
 
 /// mimalloc is used because it returns memory to the system after clients have disconnected.
 #[global_allocator]

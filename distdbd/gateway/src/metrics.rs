@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use distdb_process::metrics::MetricsPage;
+use distdb_service::metrics::MetricsPage;
 
 pub(crate) use calls::{begin_call, count_call};
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
-use distdb_process::probes::{self, Probe};
+use distdb_service::probes::{self, Probe};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 

@@ -9,7 +9,7 @@ use common::ops::failure::ErrorCode;
 use common::ops::metrics::{Activity, HeldLock};
 use common::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
 use common::time::micros;
-use distdb_process::metrics::MetricsPage;
+use distdb_service::metrics::MetricsPage;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;

@@ -17,7 +17,7 @@ use common::ops::served::DaemonOp;
 use common::ops::status::Check;
 use common::ops::{etcd_auth, frame};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
-use distdb_process::probes::{self, Probe};
+use distdb_service::probes::{self, Probe};
 
 use crate::driver::Driver;
 

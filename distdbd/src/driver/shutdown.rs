@@ -21,7 +21,7 @@ use common::ops::reply::{Header, Reply};
 use common::ops::request::Request;
 use common::protocol::{Answer, Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
-use distdb_process::server::ShutdownSignals;
+use distdb_service::server::ShutdownSignals;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
 

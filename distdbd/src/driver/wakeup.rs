@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::protocol::Protocol;
 use common::time::Time;
-use distdb_process::server::ShutdownSignals;
+use distdb_service::server::ShutdownSignals;
 use tokio::time::Instant;
 
 use crate::control::ClientInput;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::ops::metrics::Histogram;
-use distdb_process::metrics::MetricsPage;
+use distdb_service::metrics::MetricsPage;
 
 use crate::status::Code;
 

@@ -8,7 +8,7 @@ use common::ops::metrics::{Histogram, Metrics};
 use common::ops::request::{Call, Request};
 use common::ops::status::{MemberStatus, Members, PeerState, Status};
 use distdb_client::tokio::Client;
-use distdb_process::metrics::MetricsPage;
+use distdb_service::metrics::MetricsPage;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{db_bytes, votes};
