@@ -106,7 +106,7 @@ sleeping_tests() {
 
 # These crates are not built as tests.
 tests_that_never_run() {
-    grep -rnE '^ *#\[(tokio::)?test\b' tests/src distdbctl/client/src distdbd/gateway/src/main.rs |
+    grep -rnE '^ *#\[(tokio::)?test\b' tests/src common/client/src distdbd/gateway/src/main.rs |
         cut -d: -f 1,2 | report ': this test would never run; move it to tests/tests'
 }
 

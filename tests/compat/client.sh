@@ -12,7 +12,7 @@ package=$cache/client
 
 # The archive has the example programs, and in docs.md the examples of the README and the reference.
 pack() {
-    local client=$1/distdbctl/client
+    local client=$1/common/client
     cp -r "$client/examples" "$package"
     # shellcheck disable=SC2016  # The backticks are those of Markdown.
     {
@@ -39,7 +39,7 @@ name = "user"
 edition = "2024"
 
 [dependencies]
-distdb-client = { path = '$root/distdbctl/client', features = ["tokio"] }
+distdb-client = { path = '$root/common/client', features = ["tokio"] }
 tokio = { version = "1", features = ["macros", "rt"] }
 END
     cargo build --quiet "${CHEAP[@]}" --target-dir "$cache/build" --examples
