@@ -22,7 +22,7 @@
 //! cluster: the members, their keys and links, the handshake, failure detection, recovery
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
 //! config: the settings of a node's core
-//! history, key_map, text: what clients did; the ordered map of the stores; text files
+//! history, key_map: what clients did; the ordered map of the stores
 //! ```
 //!
 //! Below all of them is the crate [`distdb_protocol`], which has the operations, the logic of a
@@ -73,7 +73,6 @@ pub mod raft_mode;
 pub mod storage;
 #[cfg(test)]
 mod test_sampling;
-pub mod text;
 #[cfg(test)]
 mod work_counter;
 

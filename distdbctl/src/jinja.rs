@@ -33,7 +33,7 @@ use common::identity::NodeName;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
-use common::text::CONVERT_HINT;
+use distdb_input::text::CONVERT_HINT;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 

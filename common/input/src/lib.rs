@@ -5,6 +5,7 @@
 //!
 //! - [`time`], [`duration`] and [`size`] parse one kind of value each.
 //! - [`variables`] cleans the `DISTDB_*` variables, names them in messages, and finds typos.
+//! - [`text`] decodes the files and streams that people write.
 //! - [`flags`] makes enumerated values case-insensitive.
 
 #[doc(hidden)]
@@ -14,5 +15,6 @@ pub mod flags;
 #[doc(hidden)]
 pub mod path;
 pub mod size;
+pub mod text;
 pub mod time;
 pub mod variables;

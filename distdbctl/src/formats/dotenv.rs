@@ -11,7 +11,7 @@ mod variables;
 use std::path::Path;
 
 use common::backup::format::MAGIC;
-use common::text::{self, CONVERT_HINT};
+use distdb_input::text::{self, CONVERT_HINT};
 
 use crate::formats::dotenv::value::DotenvValue;
 use crate::formats::dotenv::variables::DotenvVariables;

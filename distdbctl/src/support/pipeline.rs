@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use common::client::retry::Awaits;
 use common::ops::failure::{Applied, ErrorCode};
-use common::text::Decoder;
 use distdb_client::raw::{Channel, PipelinedRequestWriter};
+use distdb_input::text::Decoder;
 
 use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
 use crate::term::client::CliNodeClient;

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::Failure;
-use common::text::Decoder;
+use distdb_input::text::Decoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

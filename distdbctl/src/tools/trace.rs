@@ -134,7 +134,8 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
     for file in files {
         let name = file.display();
         let wrong = |what| CliError::new(LocalErrorCode::Input, format!("{name}: {what}"));
-        let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
+        let text =
+            File::open(file).and_then(|file| distdb_input::text::read_to_string(file, u64::MAX));
         let text = text.map_err(|error| wrong(error.to_string()))?;
         // Ignore an incomplete last line, which a killed process may have left.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);

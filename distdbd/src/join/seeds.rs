@@ -10,7 +10,7 @@ use common::invitation::Verifier;
 use common::invitation::secret::{self, ClusterSecret};
 use common::invitation::token::Token;
 use common::node::files::RECORD;
-use common::text::{self, unquoted};
+use distdb_input::text::{self, unquoted};
 
 use crate::args::{DaemonArgs, address, input_file};
 use crate::disk::agent_dir;

@@ -8,7 +8,7 @@ use std::io::{BufRead, Read};
 use common::client::pipeline::Asked;
 use common::ops::failure::Failure;
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
-use common::text::{self, CONVERT_HINT};
+use distdb_input::text::{self, CONVERT_HINT};
 
 use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};

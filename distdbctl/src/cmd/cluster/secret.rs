@@ -9,7 +9,7 @@ use common::identity::InvitationId;
 use common::invitation::{Verifier, secret};
 use common::ops::forming::{SecretList, Secrets};
 use common::ops::request::Request;
-use common::text;
+use distdb_input::text;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;

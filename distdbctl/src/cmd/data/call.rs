@@ -4,7 +4,7 @@ use clap::Args as ClapArgs;
 use common::client::retry::Awaits;
 use common::ops::failure::Failure;
 use common::ops::request as requests;
-use common::text;
+use distdb_input::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

@@ -14,11 +14,12 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
+use common::client;
 use common::ops::compare::Target;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::{Call, Request};
 use common::ops::transaction::{Step, Transaction};
-use common::{client, text};
+use distdb_input::text;
 
 use crate::formats::{dollar_quote, excerpt};
 use crate::support::flags::IdempotencyFlag;
@@ -33,7 +34,8 @@ pub(crate) struct TxnArgs {
     /// Read it from this file
     #[arg(short, long, conflicts_with = "text")]
     pub(crate) file: Option<PathBuf>,
-    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and exit 6
+    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and
+    /// exit 6
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     #[command(flatten)]

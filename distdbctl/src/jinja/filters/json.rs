@@ -16,7 +16,8 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
 ];
 
 fn read(arguments: &[Value]) -> Result<Value, Error> {
-    let tree = tree::json::read(only(arguments)?.string()?.trim_start_matches(common::text::MARK));
+    let tree =
+        tree::json::read(only(arguments)?.string()?.trim_start_matches(distdb_input::text::MARK));
     value_of(&tree.map_err(|error| invalid(format!("the value is not JSON ({error})")))?, scalar)
 }
 

@@ -33,7 +33,7 @@ static NUMBER_OR_DATE: LazyLock<Regex> = LazyLock::new(|| {
 fn read(arguments: &[Value]) -> Result<Value, Error> {
     let value = only(arguments)?;
     let Some(text) = value.value()?.as_str() else { return value.value().cloned() };
-    let tree = tree::yaml::read(text.trim_start_matches(common::text::MARK));
+    let tree = tree::yaml::read(text.trim_start_matches(distdb_input::text::MARK));
     json::value_of(
         &tree.map_err(|error| invalid(format!("the value is not YAML ({error})")))?,
         scalar,

@@ -8,8 +8,8 @@ use std::path::Path;
 use clap::ValueEnum;
 use common::key::Key;
 use common::ops::failure::Failure;
-use common::text::CONVERT_HINT;
 use common::value::Value;
+use distdb_input::text::CONVERT_HINT;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;
@@ -90,7 +90,7 @@ fn parse(
         let line = text[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
         wrong(line as u64, "it is not UTF-8").with_hint(CONVERT_HINT)
     })?;
-    let text = text.trim_start_matches(common::text::MARK).replace("\r\n", "\n");
+    let text = text.trim_start_matches(distdb_input::text::MARK).replace("\r\n", "\n");
     let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
     match &tree.shape {
         ConfigTreeValue::Map(fields) if fields.iter().any(is_sops_metadata) => Err(encrypted()),

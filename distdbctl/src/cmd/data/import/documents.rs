@@ -3,7 +3,7 @@
 
 use std::io::BufRead;
 
-use common::text::MARK;
+use distdb_input::text::MARK;
 
 use crate::formats::entries::{ImportDocument, wrong};
 use crate::formats::json_nesting::JsonNesting;
@@ -102,7 +102,7 @@ fn document_end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
 fn leading_blank_bytes(text: &[u8], is_json: bool) -> usize {
     let is_blank =
         |byte: &u8| byte.is_ascii_whitespace() || (is_json && MARK.as_bytes().contains(byte));
-    let rest = common::text::unmarked(text);
+    let rest = distdb_input::text::unmarked(text);
     text.len() - rest.len() + rest.iter().take_while(|byte| is_blank(byte)).count()
 }
 

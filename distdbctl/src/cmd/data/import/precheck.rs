@@ -6,7 +6,7 @@ use std::io::{self, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use common::text::Decoder;
+use distdb_input::text::Decoder;
 
 use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSplitter};
 use crate::cmd::data::import::reader::ImportDocumentReader;

@@ -5,7 +5,7 @@
 //! more likely an entry with wrong field names.
 
 use common::ops::failure::Failure;
-use common::text::CONVERT_HINT;
+use distdb_input::text::CONVERT_HINT;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

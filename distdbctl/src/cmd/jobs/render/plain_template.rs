@@ -8,7 +8,7 @@ use std::ops::Bound::{Included, Unbounded};
 use common::key::{Key, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
-use common::text::CONVERT_HINT;
+use distdb_input::text::CONVERT_HINT;
 
 use crate::formats::{excerpt, template_syntax};
 use crate::support::prefix_checks;

@@ -45,7 +45,7 @@ impl TemplateFile {
         let file = File::open(&args.template).map_err(unreadable)?;
         let own = file.metadata().map_err(unreadable)?;
         let mut limited = file.take((TEMPLATE_MIB_MAX << 20) + 1);
-        let text = common::text::read(&mut limited, u64::MAX);
+        let text = distdb_input::text::read(&mut limited, u64::MAX);
         if limited.limit() == 0 {
             let message =
                 format!("{name} is larger than {TEMPLATE_MIB_MAX} MiB, the limit for a template");

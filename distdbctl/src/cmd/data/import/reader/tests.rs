@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use common::text::Decoder;
+use distdb_input::text::Decoder;
 
 use super::*;
 use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSplitter};
