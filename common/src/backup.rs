@@ -46,22 +46,22 @@ pub use seek::Doubt;
 
 use std::io::{self, Write};
 
+use distdb_protocol::identity::{ClusterId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::backup::Backup;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::term::Stamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backup::format::{
     BackupSectionItem, BackupSectionMetadata, BackupSectionWriter, Counts, Head, KeysFingerprint,
 };
-use crate::identity::{ClusterId, NodeName};
-use crate::key::Key;
 use crate::kv::agents::BackedUpAgent;
 use crate::kv::journal;
 use crate::kv::state::State;
 use crate::kv::state::part::Part;
-use crate::modes::Mode;
-use crate::ops::backup::Backup;
-use crate::ops::failure::{ErrorCode, Failure};
 use crate::raft_mode::compacted;
-use crate::term::Stamp;
 use crate::{broadcast, causal};
 
 /// All data of a node at one moment. It shares memory with the node's stores instead of copying

@@ -98,6 +98,14 @@ pub(crate) use with_membership::ReplicaWithMembership;
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Served};
+use distdb_protocol::ops::request::{Kind, Request, unknown};
+use distdb_protocol::ops::served::BroadcastModeRequest;
+use distdb_protocol::time::{Time, Timers};
+
 use crate::broadcast::comparison::ComparisonRounds;
 use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
 use crate::broadcast::prefix_deletion::BroadcastPrefixDeletions;
@@ -108,14 +116,7 @@ use crate::broadcast::sync::BroadcastSyncProgress;
 use crate::cluster::hello::Hello;
 use crate::cluster::membership::{MembersView, Membership, MembershipEvent};
 use crate::config::Config;
-use crate::identity::{Incarnation, NodeId};
-use crate::modes::Mode;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Header, Served};
-use crate::ops::request::{Kind, Request, unknown};
-use crate::ops::served::BroadcastModeRequest;
 use crate::protocol::{Answer, RequestId};
-use crate::time::{Time, Timers};
 
 /// How many election timeouts a starting node waits for a member from which it can fetch the keys.
 /// After that, it may begin to serve clients without those keys.

@@ -9,10 +9,10 @@
 //!
 //! # The rules
 //!
-//! 1. **Dots and clocks** ([`crate::clock`]). A write is named by its dot: its writer, and a
-//!    counter. A node's vector clock counts how many writes of each node it has applied (Fidge
-//!    1988; Mattern 1989). Each data directory gets a fresh node id, and a write is durable before
-//!    it is sent, so a dot is never used twice.
+//! 1. **Dots and clocks** ([`distdb_protocol::clock`]). A write is named by its dot: its writer,
+//!    and a counter. A node's vector clock counts how many writes of each node it has applied
+//!    (Fidge 1988; Mattern 1989). Each data directory gets a fresh node id, and a write is durable
+//!    before it is sent, so a dot is never used twice.
 //! 2. **Write** (`clients::writes`). A write replaces the versions of its key that its client has
 //!    seen, and adds one version; a deletion adds none. It carries its causal past: the writes that
 //!    its writer has seen since its previous write.
@@ -94,10 +94,15 @@ pub mod write;
 
 pub(crate) use disk::recovery::CausalLogReplay;
 pub use disk::recovery::RecoverError;
-pub use distdb_protocol::resolver;
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::ModeTable;
+use distdb_protocol::ops::failure::DiskFullPeriod;
+use distdb_protocol::time::{Time, Timers};
 use rand_chacha::ChaCha8Rng;
 
 use crate::causal::clients::acks::AckWaiters;
@@ -116,18 +121,12 @@ use crate::causal::replication::unsent::DelayedClock;
 use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
 use crate::causal::transfer::state::Transfers;
-use crate::clock::VectorClock;
 use crate::config::Config;
-use crate::identity::{NodeId, NodeName};
-use crate::key::Key;
 use crate::kv::session::Sessions;
-use crate::modes::ModeTable;
-use crate::ops::failure::DiskFullPeriod;
 use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
-use crate::time::{Time, Timers};
 
 type Effects = crate::protocol::Effects<Causal>;
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{NodeId, NodeName, PublicKey};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::sizes::LOG_KEPT_BYTES;
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{NodeId, NodeName, PublicKey};
-use crate::modes::Mode;
-use crate::sizes::LOG_KEPT_BYTES;
 
 /// The settings that a node's core needs, taken from the daemon's flags.
 #[derive(Debug, Clone)]

@@ -12,10 +12,10 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::key::Key;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::key::Key;
 use crate::kv::bytes_shared;
 
 /// The fan-out of the two-level Merkle tree: it has this many branches, each with this many leaves.

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
 
 /// The number of entries (rows) at which a B+tree node is split. Nodes are copy-on-write, so the
 /// first write after the map is cloned copies up to this many entries on each level.

@@ -26,24 +26,26 @@
 //! ```
 //!
 //! Below all of them is the crate [`distdb_protocol`], which has the operations, the logic of a
-//! client, and the basic types. This crate re-exports its modules.
+//! client, and the basic types.
 //!
 //! # Where to begin
 //!
-//! - **A new operation**: define its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`]. Add
-//!   its line to the table in [`ops::request`], starting with the cluster version that it needs.
+//! - **A new operation**: define its fields in [`distdb_protocol::ops::keys`],
+//!   [`distdb_protocol::ops::locks`] or [`distdb_protocol::ops::admin`]. Add its line to the table
+//!   in [`distdb_protocol::ops::request`], starting with the cluster version that it needs.
 //!   Implement it in [`kv::state`] (for raft mode) or [`causal`]. Parsing, logging, help and the
 //!   version check are derived from these. The compiler then requires four more edits: in
 //!   `ops/view.rs`, what the operation accesses, which determines permissions and admission; in
 //!   `ops/served.rs`, the component that serves it; a handler in that component; and a route in
 //!   `node/routing.rs`. `ops/version.rs` lists arguments that need a later cluster version.
-//! - **A new field of a request or an answer**: its struct in [`ops`], and the code that uses it.
+//! - **A new field of a request or an answer**: its struct in [`distdb_protocol::ops`], and the
+//!   code that uses it.
 //! - **How a mode handles a message**: `step` of [`broadcast`], [`causal`] or [`raft`]. Client
 //!   requests in raft mode go through [`raft_mode`], whose documentation names its three parts.
 //! - **A fact for `status` or `explain` that only the daemon has**: [`node::HostFacts`].
 //! - **A reply that only the daemon can build**: [`protocol::ReplyFacts`].
 //! - **What a node reads when it restarts**: [`node::files`], which builds on [`storage`].
-//! - **A size limit**: [`sizes`], where the limits are derived from one another.
+//! - **A size limit**: [`distdb_protocol::sizes`], where the limits are derived from one another.
 //!
 //! # Invariants
 //!
@@ -51,8 +53,10 @@
 //! - No reply or message that promises durability leaves a node before the data is on disk. Such
 //!   effects are held back until [`protocol::Input::Durable`], or by [`protocol::Effects::commit`].
 //! - Only the core changes its stores; the driver never does.
-//! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
-//! - Everything has a limit. The size limits that depend on one another are in [`sizes`].
+//! - JSON is used in [`distdb_protocol::ops`], in [`cluster::hello`] and in traces; frames and disk
+//!   use postcard.
+//! - Everything has a limit. The size limits that depend on one another are in
+//!   [`distdb_protocol::sizes`].
 
 pub mod backup;
 pub mod broadcast;
@@ -75,9 +79,3 @@ pub mod storage;
 mod test_sampling;
 #[cfg(test)]
 mod work_counter;
-
-pub use distdb_protocol::{
-    access, client, clock, identity, invitation, key, modes, ops, sizes, term, time, value,
-};
-#[doc(hidden)]
-pub use raft_mode as desk;

@@ -46,6 +46,13 @@ pub use syncing::Submitted;
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::backup::LastBackup;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::term::EntryId;
+use distdb_protocol::time::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::store::Store;
@@ -55,24 +62,17 @@ use crate::cluster;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
 use crate::config::{Config, Policy};
-use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
-use crate::modes::Mode;
 use crate::node::access_control::OpenReadAccessTracker;
 use crate::node::probing::PeerProbeDriver;
 use crate::node::syncing::DiskSyncState;
 use crate::node::wait::ClientWaitConditions;
-use crate::ops::backup::LastBackup;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::Header;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
 use crate::storage::{Capacity, FreeSpace};
-use crate::term::EntryId;
-use crate::time::Time;
 
 /// The upper limit of the Lamport clock. JSON readers can't represent larger numbers exactly.
 const CLOCK_MAX: u64 = 1 << 53;

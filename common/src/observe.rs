@@ -15,13 +15,11 @@ pub use raft::{Held, RaftEvent};
 pub use readiness::Readiness;
 pub use trace_line::{Line, Observed};
 
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::{Incarnation, NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::term::{Ballot, EntryId, Match};
 use serde::Serialize;
-
-use crate::clock::version::Version;
-use crate::identity::{Incarnation, NodeId, NodeName};
-use crate::key::Key;
-use crate::term::EntryId;
-use crate::term::{Ballot, Match};
 
 /// An event that a node reports during a step, for logs, traces and checkers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -20,21 +20,21 @@ pub use input::Input;
 use std::io;
 use std::sync::Arc;
 
-use crate::access::Actor;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::{NodeId, PublicKey};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Header, Reply};
+use distdb_protocol::ops::watching::{EventKind, WatchLine};
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use crate::cluster::joining::Reception;
-use crate::identity::{NodeId, PublicKey};
-use crate::key::Key;
 use crate::observe::{Event, Observed};
-use crate::ops::failure::Failure;
-use crate::ops::reply::{Header, Reply};
-use crate::ops::watching::EventKind;
-use crate::ops::watching::WatchLine;
 use crate::protocol::allowance::BatchLogSpaceBudget;
 use crate::protocol::held_effects::{DurabilityRequirement, FlushSaveMode};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
-use crate::time::Time;
-use crate::value::Value;
 
 /// A replication protocol, or the node that combines several.
 pub trait Protocol: Sized {

@@ -129,11 +129,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{Index, Term};
+use distdb_protocol::time::{Time, Timers};
 use rand_chacha::ChaCha8Rng;
 
 use crate::cluster::hello::Hello;
 use crate::config::{Config, Profile};
-use crate::identity::NodeId;
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Input, Protocol};
 use crate::raft::append::PendingAppendAck;
@@ -155,8 +157,6 @@ use crate::raft::record::Record;
 use crate::raft::state_comparison::{StateHashCheckpoints, StateHashComparison};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
-use crate::term::{Index, Term};
-use crate::time::{Time, Timers};
 
 type Effects = crate::protocol::Effects<Raft>;
 

@@ -61,22 +61,23 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::change::ModeChange;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::time::{Time, Timers};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::cluster::joining::Refusal;
 use crate::config::{Config, Policy};
-use crate::identity::NodeId;
-use crate::key::Key;
 use crate::kv::agents::AgentEnrolRequest;
 use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
 use crate::kv::state::{Applied, State};
 use crate::kv::watch::Watches;
-use crate::modes::change::ModeChange;
 use crate::observe::Event;
-use crate::ops::Id;
-use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, SendTiming, Standing};
@@ -87,7 +88,6 @@ use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::raft_mode::snapshot::Snapshot;
-use crate::time::{Time, Timers};
 
 type Effects = protocol::Effects<RaftMode>;
 

@@ -17,10 +17,9 @@ pub use needed_files::Needed;
 
 use std::io::{self, Read};
 
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::sizes::SEGMENT_BYTES_MIN;
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{ClusterId, NodeId, NodeName};
-use crate::sizes::SEGMENT_BYTES_MIN;
 
 /// The file operations on a node's data directory.
 ///

@@ -29,11 +29,11 @@ use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use common::identity::NodeName;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
 use distdb_input::text::CONVERT_HINT;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 

@@ -1,12 +1,13 @@
-//! Writes the manual's list of operations from their definitions in `common::ops`: the rows of the
-//! table, the types that these name, and their comments. It reads the sources as rustfmt lays them
-//! out, so the programs carry no code for it. `manual.bats` checks the list against a real daemon.
+//! Writes the manual's list of operations from their definitions in `distdb_protocol::ops`: the
+//! rows of the table, the types that these name, and their comments. It reads the sources as
+//! rustfmt lays them out, so the programs carry no code for it. `manual.bats` checks the list
+//! against a real daemon.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use common::ops::request::OPERATION_NAMES;
+use distdb_protocol::ops::request::OPERATION_NAMES;
 
 #[test]
 fn generated_operations_are_up_to_date() {

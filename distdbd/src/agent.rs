@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use common::kv::agents::ABSENCE_MS_MAX;
-use common::time::millis;
+use distdb_protocol::time::millis;
 use distdb_service::probes;
 use distdb_service::server::ShutdownSignals;
 use tokio::sync::watch;

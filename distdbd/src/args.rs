@@ -16,16 +16,16 @@ use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, ValueEnum};
 use common::config::{Keeping, Policy, Profile, Seating, VotingSettings};
-use common::identity::NodeName;
 use common::kv::revision_jump::REVISION_ABOVE_MAX;
-use common::modes::Mode;
-use common::ops::keys::Moment;
-use common::ops::placement::read_zone;
-use common::sizes::SEGMENT_BYTES_MIN;
-use common::time::millis;
 use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::placement::read_zone;
+use distdb_protocol::sizes::SEGMENT_BYTES_MIN;
+use distdb_protocol::time::millis;
 use distdb_service::logging::LogFormat;
 
 /// The commonly used flags, which the short help (`-h`) shows.

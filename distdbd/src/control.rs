@@ -24,11 +24,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use common::identity::NodeName;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::{Header, Reply, ReplyLine};
-use common::ops::request::Call;
 use common::protocol::RequestId;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};
+use distdb_protocol::ops::request::Call;
 use distdb_service::probes::Probe;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};

@@ -27,9 +27,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use common::identity::NodeName;
 use common::node::files::{RECORD, name_in_record};
 use common::storage::{Disk, StorageError, is_full};
+use distdb_protocol::identity::NodeName;
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 

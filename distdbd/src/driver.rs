@@ -23,14 +23,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::cluster::hello::Hello;
-use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use common::raft::Raft;
-use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::storage::snapshot::Kind;
-use common::time::{Time, millis};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
+use distdb_protocol::time::{Time, millis};
 use distdb_service::server::ShutdownSignals;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;

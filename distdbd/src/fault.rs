@@ -3,9 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::identity::NodeName;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::fault::{ActiveFault, Direction, Fault, FaultKind, Faults as FaultsReply};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::fault::{
+    ActiveFault, Direction, Fault, FaultKind, Faults as FaultsReply,
+};
 
 /// The network, disk and clock faults that were injected for testing. The event loop and the tasks
 /// of all peer links share them. `active` is `None` without `--enable-faults`.

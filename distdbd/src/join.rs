@@ -25,9 +25,9 @@ use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Purpose};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal, Welcome};
 use common::cluster::members::Member;
-use common::invitation::Ticket;
-use common::invitation::token::Token;
 use common::peer::frame::Kind;
+use distdb_protocol::invitation::Ticket;
+use distdb_protocol::invitation::token::Token;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -342,9 +342,9 @@ pub(super) async fn receive(
 #[cfg(test)]
 mod tests {
     use common::cluster::hello::ADDRESS_BYTES_MAX;
-    use common::identity::{ClusterId, Keys, NAME_BYTES_MAX, NodeId, PublicKey};
-    use common::modes::Mode;
     use common::peer::frame;
+    use distdb_protocol::identity::{ClusterId, Keys, NAME_BYTES_MAX, NodeId, PublicKey};
+    use distdb_protocol::modes::Mode;
 
     use super::*;
 

@@ -15,13 +15,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use common::config::{Config, Keeping, Profile};
-use common::identity::ClusterId;
 use common::kv::revision_jump::{RESTORE_PAUSE, wait_for_gap};
 use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
-use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use common::storage::Disk;
-use common::time::micros;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
+use distdb_protocol::time::micros;
 use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};
 
 use crate::args::{DaemonArgs, FsyncMode};

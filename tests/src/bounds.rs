@@ -11,22 +11,23 @@ mod ranges;
 
 use std::time::Duration;
 
-use common::access::{Right, WHO_BYTES_MAX};
-use common::identity::NodeId;
-use common::identity::{InvitationId, NAME_BYTES_MAX, NodeName};
-use common::key::Key;
-use common::modes::{Resolver, Rule};
-use common::ops::Id;
-use common::ops::access::{Allow, Disallow, Inquiry};
-use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
-use common::ops::agents::{AgentInvite, AgentRevoke};
-use common::ops::condition::Condition;
-use common::ops::keys::{Read, Selection};
-use common::ops::placement::{Prune, Swap};
-use common::ops::request::{Call, OPERATION_NAMES, OnceId, Request, RequestTag};
-use common::ops::trust::{Invite, RotateKey, Withdraw};
-use common::sizes::{KEY_BYTES_MAX, RAFT_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
-use common::value::Value;
+use distdb_protocol::access::{Right, WHO_BYTES_MAX};
+use distdb_protocol::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::access::{Allow, Disallow, Inquiry};
+use distdb_protocol::ops::admin::{
+    Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch,
+};
+use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::keys::{Read, Selection};
+use distdb_protocol::ops::placement::{Prune, Swap};
+use distdb_protocol::ops::request::{Call, OPERATION_NAMES, OnceId, Request, RequestTag};
+use distdb_protocol::ops::trust::{Invite, RotateKey, Withdraw};
+use distdb_protocol::sizes::{KEY_BYTES_MAX, RAFT_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::value::Value;
 
 use crate::sim::dice::Dice;
 

@@ -32,12 +32,12 @@ use std::fmt;
 
 use common::broadcast::store::Entry;
 use common::check::Violation;
-use common::clock::version::Version;
-use common::identity::NodeId;
-use common::key::Key;
 use common::node::Node;
 use common::observe::Event;
 use common::protocol::Outbox;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 
 /// One commit of one node, as the checkers see it: a batch of inputs and their results.
 #[derive(Debug)]

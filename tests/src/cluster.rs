@@ -28,8 +28,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::modes::Mode;
-use common::ops::condition::Condition;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::condition::Condition;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 

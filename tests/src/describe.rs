@@ -10,18 +10,18 @@ use std::fmt::Write as _;
 
 use common::broadcast::message::{self, Heartbeat, SyncChunk};
 use common::broadcast::store::{Entry, Write};
-use common::clock::version::Version;
 use common::cluster::joining::Reception;
 use common::cluster::probing::{Probe, Rumor};
-use common::identity::{Incarnation, NodeId, NodeName};
 use common::node::{Message, Snapshot};
 use common::observe::Event;
-use common::ops::keys::Selection;
-use common::ops::reply::{Get, List, Reply};
-use common::ops::request::Request;
-use common::ops::watching::WatchLine;
 use common::protocol::{Answer, Input};
-use common::value::Value;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::{Incarnation, NodeId, NodeName};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{Get, List, Reply};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::watching::WatchLine;
+use distdb_protocol::value::Value;
 
 /// Values are cut to this for people; a seed tells the rest.
 const VALUE_BYTES_SHOWN: usize = 12;
@@ -312,7 +312,7 @@ fn got(get: &Get) -> String {
     let Some(item) = &get.item else {
         return "not found".to_owned();
     };
-    let joined = common::ops::bytes::join(item.value.clone(), item.value_b64.clone());
+    let joined = distdb_protocol::ops::bytes::join(item.value.clone(), item.value_b64.clone());
     let held = joined.ok().flatten().as_ref().map_or("nothing".to_owned(), value);
     format!("{held}, revision {}", item.mod_revision)
 }
@@ -321,7 +321,8 @@ fn watch_line(line: &WatchLine) -> String {
     match line {
         WatchLine::Events { events, .. } => {
             let texts = events.iter().map(|event| {
-                let joined = common::ops::bytes::join(event.value.clone(), event.value_b64.clone());
+                let joined =
+                    distdb_protocol::ops::bytes::join(event.value.clone(), event.value_b64.clone());
                 let held = joined.ok().flatten().as_ref().map_or(String::new(), value);
                 format!("{} {} {held}", event.kind.as_str(), event.key).trim_end().to_owned()
             });

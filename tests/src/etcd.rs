@@ -30,7 +30,7 @@ mod translation;
 use std::fmt::Write as _;
 use std::iter;
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

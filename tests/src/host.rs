@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use common::broadcast;
 use common::config::{Config, Keeping, Policy, Seating};
-use common::identity::{ClusterId, NodeId, NodeName, PublicKey};
-use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Identity, Node, Record, Submitted};
 use common::protocol::{Effects, Input, Outbox, Protocol};
 use common::storage::{Save, StorageError, is_full};
-use common::time::Time;
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName, PublicKey};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::time::Time;
 
 use crate::disk::SimulatedDisk;
 use crate::host::jobs::BackgroundJobs;

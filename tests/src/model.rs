@@ -12,8 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::identity::LeaseId;
-use common::key::Key;
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::history::Author;
 use common::kv::lock::Claim;
@@ -22,11 +20,13 @@ use common::kv::once::ONCE_MS;
 use common::kv::outcome::{Outcome, Refused};
 use common::kv::state::Applied;
 use common::kv::store::{Head, Item};
-use common::modes::{Mode, ModeTable};
-use common::ops::locks::Sharing;
-use common::ops::request::OnceId;
-use common::ops::watching::EventKind;
-use common::term::Stamp;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::term::Stamp;
 
 /// What there is at a revision.
 type Keys = BTreeMap<Key, Item>;

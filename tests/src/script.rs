@@ -26,14 +26,12 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use common::key::Key;
-use common::ops::admin::{OfMember, Sync, Watch};
-use common::ops::condition::Condition;
-use common::ops::keys::{Range, Selection};
-use common::ops::request::Request;
-use common::value::Value;
-
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::{OfMember, Sync, Watch};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::keys::{Range, Selection};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 use harness::BroadcastHarness;
 
 /// A command in a script for broadcast mode.

@@ -24,8 +24,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use common::identity::{NodeId, NodeName};
 use common::observe;
+use distdb_protocol::identity::{NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::request::Call;
 use distdb_client::tokio::Client as Async;
 use distdb_client::{Applied, Client, Compare, Config, Error, ErrorCode, ErrorKind, EventKind};
 use distdb_client::{Lock, Op, OpResult, Put, Range, Relation, Txn, Watch, op};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::request::Call;
 use futures_core::Stream;
 use tests::cluster::slowness::{quick_elections, scaled};
 use tests::cluster::{LocalCluster, eventually};
@@ -222,7 +222,7 @@ async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result
     let client = Async::connect(config(&cluster, 0)).await?;
     let election = |name| Lock::election("e", name).ttl(LONG * 10);
     let first = client.lock(election("first")).await?;
-    let leader = || common::ops::locks::Leader::new(tests::cluster::client::key("e"));
+    let leader = || distdb_protocol::ops::locks::Leader::new(tests::cluster::client::key("e"));
     let queued = async {
         while client.call::<op::Leader>(leader()).await.expect("it answers").waiting == 0 {}
     };
@@ -233,7 +233,9 @@ async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result
     let third =
         client.lock(election("third").ttl(scaled(Duration::from_secs(4))).wait(LONG)).await?;
     assert_eq!(client.leader("e").await?, Some(b"third".to_vec()));
-    client.call::<op::LeaseRevoke>(common::ops::locks::NamedLease::new(third.lease().id())).await?;
+    client
+        .call::<op::LeaseRevoke>(distdb_protocol::ops::locks::NamedLease::new(third.lease().id()))
+        .await?;
     assert!(third.lost().await.is_lease_over());
     Ok(())
 }

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 
-use common::client::retry::Awaits;
-use common::ops::request::{Call, Request};
 use distdb_client::raw::{CountedWatchLines, ReceiveError, ReplyCountingConnection};
 use distdb_client::{Applied, Config, ErrorCode, ErrorKind};
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::request::{Call, Request};
 use tests::cluster::client::{key, text};
 
 const GOOD: &str = r#"{"id":0,"ok":true,"header":{"node":"n"},"result":{}}"#;

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use common::modes::Mode;
-use common::ops::failure::ErrorCode;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::ErrorCode;
 use tests::cluster::client::Client;
 use tests::cluster::mount::Mount;
 use tests::cluster::{LocalCluster, eventually};

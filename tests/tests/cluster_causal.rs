@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::ops::fault::{Direction, FaultKind};
+use distdb_protocol::ops::fault::{Direction, FaultKind};
 use tests::cluster::LocalCluster;
 use tests::cluster::causal::{Written, write_during};
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use common::modes::Mode;
-use common::ops::fault::FaultKind;
-use common::ops::request::Request;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::request::Request;
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::{LocalCluster, eventually};
 

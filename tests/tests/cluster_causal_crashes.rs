@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use common::ops::acks::Acks;
-use common::ops::failure::ErrorCode;
-use common::ops::keys;
-use common::ops::reply;
-use common::ops::request::Request;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::{keys, reply};
 use tests::cluster::LocalCluster;
 use tests::cluster::causal::write_during;
 use tests::cluster::client::{key, text};

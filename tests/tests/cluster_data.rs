@@ -4,20 +4,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::modes::Mode;
-use common::ops::failure::ErrorCode;
-use common::ops::fault::FaultKind;
-use common::ops::keys::Put;
-use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
-use common::ops::reply::{self, Lease, Leases};
-use common::ops::request::{Call, Request, RequestTag};
-use common::ops::watching::WatchLine;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use distdb_protocol::ops::reply::{self, Lease, Leases};
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::ops::watching::WatchLine;
 use tests::cluster::client::{key, text};
 use tests::cluster::slowness::{quick_elections, scaled, slowness};
 use tests::cluster::transfers::{Lines, Transfers};
 use tests::cluster::{LocalCluster, eventually};
 
-/// Serializable in the strict sense: one order, that of real time, and nothing acknowledged is lost.
+/// Serializable in the strict sense: one order, that of real time, and nothing acknowledged is
+/// lost.
 #[test]
 fn transfers_keep_the_sum_while_leaders_die_and_links_fail() {
     const CLIENTS: usize = 32;

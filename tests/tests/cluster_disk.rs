@@ -11,15 +11,15 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::acks::Acks;
-use common::ops::admin::{self, TransferLeader};
-use common::ops::cluster::{Explain, Transferred};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::fault::FaultKind;
-use common::ops::keys::{Compact, Put, Read};
-use common::ops::reply::{Compacted, Get, Written};
-use common::ops::request::Request;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::admin::{self, TransferLeader};
+use distdb_protocol::ops::cluster::{Explain, Transferred};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::{Compact, Put, Read};
+use distdb_protocol::ops::reply::{Compacted, Get, Written};
+use distdb_protocol::ops::request::Request;
 use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
 use tests::cluster::mount::Mount;
@@ -152,8 +152,8 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
     cluster.kill_all();
 }
 
-/// D4: what a node lacks may be more than its disk takes: it takes what fits, and the rest when there
-/// is space.
+/// D4: what a node lacks may be more than its disk takes: it takes what fits, and the rest when
+/// there is space.
 #[test]
 fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_space() {
     let Some(disk) = Mount::small(32 * 1024) else { return };
@@ -180,7 +180,8 @@ fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_space() {
     cluster.kill_all();
 }
 
-/// D4: a new node whose disk is too small for the state says so, and joins once there are fewer keys.
+/// D4: a new node whose disk is too small for the state says so, and joins once there are fewer
+/// keys.
 #[test]
 fn a_newcomer_with_too_small_a_disk_waits_for_space() {
     // The leader has all of the shorter log in memory, and sends a snapshot for the longer one.

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::Id;
-use common::ops::fault::FaultKind;
-use common::ops::request::{Call, Request};
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::request::{Call, Request};
 use tests::cluster::client::{key, text};
 use tests::cluster::slowness::slowness;
 use tests::cluster::{LocalCluster, eventually};
@@ -22,7 +22,8 @@ const FLAGS: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "
 const SLICE: (usize, Duration) = (8_000, Duration::from_millis(20));
 const VALUE_BYTES: usize = 600_000;
 
-/// After so many bytes in one direction, a link may carry nothing for longer than an election timeout.
+/// After so many bytes in one direction, a link may carry nothing for longer than an election
+/// timeout.
 const PAUSE: (usize, Duration) = (900_000, Duration::from_millis(750));
 
 #[test]

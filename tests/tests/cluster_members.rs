@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::admin::OfMember;
-use common::ops::cluster::MemberChanged;
-use common::ops::condition::Condition;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::reply;
-use common::ops::request::{Call, Request};
-use common::ops::status::Members;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::cluster::MemberChanged;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Members;
 use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
 use tests::cluster::{LocalCluster, eventually};
@@ -60,7 +60,7 @@ fn who_comes_behind_the_log_gets_a_snapshot() {
 fn a_repeated_request_is_known_from_a_snapshot() {
     let mut cluster = LocalCluster::start_with(1, Mode::Raft, COMPACTING);
     let request = Request::put(key("once"), text("v"));
-    let tag = common::ops::request::RequestTag { client: format!("{:032x}", 7), seq: 1 };
+    let tag = distdb_protocol::ops::request::RequestTag { client: format!("{:032x}", 7), seq: 1 };
     let call = Call { tag: Some(tag), ..Call::new(request) };
     let first: reply::Written =
         cluster.client(0).try_ask(&call).expect("an answer").expect("it leads");

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::modes::Mode;
-use common::ops::Id;
-use common::ops::keys::{Put, Read};
-use common::ops::request::{Call, Request};
-use common::sizes::{LINE_BYTES_MAX, LOG_KEPT_BYTES, NODE_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::keys::{Put, Read};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::{LINE_BYTES_MAX, LOG_KEPT_BYTES, NODE_BYTES_MAX, VALUE_BYTES_MAX};
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::slowness::scaled;
 use tests::cluster::{LocalCluster, SetOnDrop};

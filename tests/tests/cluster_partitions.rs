@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::admin;
-use common::ops::cluster::Explain;
-use common::ops::condition::Condition;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::fault::{Direction, FaultKind};
-use common::ops::reply::{self, Get};
-use common::ops::request::{Call, Request};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::cluster::Explain;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::fault::{Direction, FaultKind};
+use distdb_protocol::ops::reply::{self, Get};
+use distdb_protocol::ops::request::{Call, Request};
 use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
 use tests::cluster::slowness::quick_elections;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::fault::FaultKind;
-use common::ops::reply::{Get, ReplyLine};
-use common::ops::request::{Call, Request};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::reply::{Get, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Client, key, value_of};
 use tests::cluster::load::Load;

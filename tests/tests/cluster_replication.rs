@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::invitation::token::Token;
-use common::modes::Mode;
-use common::ops::condition::Condition;
-use common::ops::fault::FaultKind;
-use common::ops::request::Request;
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::request::Request;
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::{LocalCluster, SetOnDrop, eventually};
 

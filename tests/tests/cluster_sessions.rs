@@ -4,13 +4,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::clock::context::Context;
-use common::modes::{Mode, Rule};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::fault::FaultKind;
-use common::ops::keys::{self, Put, Read};
-use common::ops::reply::Get;
-use common::ops::request::{Call, Request};
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::modes::{Mode, Rule};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::{self, Put, Read};
+use distdb_protocol::ops::reply::Get;
+use distdb_protocol::ops::request::{Call, Request};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Outcome, key, text, value_of};
 use tests::cluster::session::Session;

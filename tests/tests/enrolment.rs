@@ -9,18 +9,17 @@
 //!    names it.
 
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
 use common::config::Seating;
-use common::identity::{InvitationId, NodeName, PublicKey};
-use common::invitation::Verifier;
 use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret, AgentVerdict, Agents};
 use common::node::Input;
-use common::ops::agents::{AgentInvite, AgentRevoke};
-use common::ops::reply::Reply;
-use common::ops::request::Request;
-use common::term::Stamp;
+use distdb_protocol::identity::{InvitationId, NodeName, PublicKey};
+use distdb_protocol::invitation::Verifier;
+use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::Stamp;
 use tests::host::key_of;
 
 use crate::in_memory::Fleet;

@@ -11,11 +11,11 @@ use common::cluster::hello::Hello;
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
 use common::config::Seating;
-use common::identity::{ClusterId, NodeId, NodeName};
-use common::invitation::{Invitation, Verifier};
-use common::modes::Mode;
 use common::node::Input;
-use common::time::Time;
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::invitation::{Invitation, Verifier};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::time::Time;
 use tests::host::{HeartbeatTiming, Host, Setup};
 use tests::sim::dice::Dice;
 

@@ -3,28 +3,26 @@
 mod ranges;
 
 use bytes::Bytes;
-use proptest::option;
-use proptest::prelude::*;
-use proptest::sample::{Index, select};
-
-use common::access::Actor;
-use common::identity::LeaseId;
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::command::{Command, Origin, Tag};
 use common::kv::history::Event;
 use common::kv::lock::Claim;
 use common::kv::state::State;
 use common::kv::state::part::Assembly;
-use common::modes::{Mode, Rule};
-use common::ops::admin::ModeSet;
-use common::ops::compare::{Compare, Conditions, Relation, Target};
-use common::ops::keys::{Compact, Delete, Incr, Put, Range, Selection};
-use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
-use common::ops::request::{OnceId, Request};
-use common::ops::txn::Txn;
-use common::term::Stamp;
-use common::value::Value;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::keys::{Compact, Delete, Incr, Put, Range, Selection};
+use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
+use distdb_protocol::ops::request::{OnceId, Request};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::term::Stamp;
+use distdb_protocol::value::Value;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
 use tests::model::{Model, ModelEvent, in_order};
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };

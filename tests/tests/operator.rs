@@ -26,18 +26,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use checks::ReplacementWatch;
 use common::cluster::forming::Step;
 use common::config::{Policy, Profile, Seating, VotingSettings};
-use common::invitation::Verifier;
-use common::key::Key;
 use common::node::{HostFacts, Input};
-use common::ops::request::Request;
-use common::ops::status::Health;
-use common::value::Value;
+use distdb_protocol::invitation::Verifier;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Health;
+use distdb_protocol::value::Value;
+use faults::Fault;
 
 use crate::in_memory::Fleet;
-use checks::ReplacementWatch;
-use faults::Fault;
 
 const SECRET: Verifier = Verifier([7; 32]);
 const ZONES: [&str; 3] = ["a", "b", "c"];

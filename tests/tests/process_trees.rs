@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::{env, thread};
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 use tests::cluster::LocalCluster;
 
 use crate::process_trees::case::Case;

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::config::Seating;
-use common::key::Key;
 use common::node::Findings;
-use common::ops::admin::{Explain, OfMember, Seats};
-use common::ops::request::Request;
 use common::raft::Raft;
-use common::term::EntryId;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::{Explain, OfMember, Seats};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::EntryId;
+use distdb_protocol::value::Value;
+use operator::Operator;
 
 use crate::in_memory::Fleet;
-use operator::Operator;
 
 const MACHINES_MAX: usize = 7;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::forming::Step;
 use common::config::Seating;
-use common::invitation::Verifier;
-use common::key::Key;
 use common::node::{HostFacts, Input};
-use common::ops::request::Request;
 use common::raft::Raft;
-use common::value::Value;
+use distdb_protocol::invitation::Verifier;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use crate::in_memory::Fleet;
 

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::process::Command;
 
 use common::backup::builder::{Builder, Source};
-use common::identity::ClusterId;
 use common::kv::revision_jump::{revision_after, wait_for_gap};
-use common::modes::Mode;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::modes::Mode;
 use tests::cluster::daemon::program;
 
 const GAP: u64 = 1 << 32;

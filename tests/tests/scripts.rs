@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 use tests::script::{Runner, durable};
 
 /// One test for each script, and one that sees to it that none is forgotten.

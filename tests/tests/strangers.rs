@@ -17,16 +17,15 @@ use bytes::BytesMut;
 use common::cluster::hello::{Hello, PROTOCOL, Purpose, Refused};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Welcome};
 use common::cluster::members::Member;
-use common::identity::{ClusterId, Incarnation, InvitationId, Keys};
-use common::invitation::token::Token;
-use common::modes::Mode;
-use common::ops::request::Request;
-use common::ops::status::{Members, Status};
 use common::peer::frame::{self, Kind};
-use common::sizes::FRAME_BYTES_MAX;
-use tests::cluster::{LocalCluster, eventually};
-
+use distdb_protocol::identity::{ClusterId, Incarnation, InvitationId, Keys};
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{Members, Status};
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
 use kinds::STRANGER;
+use tests::cluster::{LocalCluster, eventually};
 use tls::{NodeTlsIdentity, TlsSession};
 
 static KEY: LazyLock<NodeTlsIdentity> = LazyLock::new(tls::tests::key);

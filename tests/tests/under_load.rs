@@ -10,13 +10,13 @@
 use std::time::Duration;
 
 use common::config::Seating;
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::locks::{LeaseGrant, NamedLease};
-use common::ops::request::Request;
 use common::raft::Raft;
-use common::time::millis;
-use common::value::Value;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::{LeaseGrant, NamedLease};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::millis;
+use distdb_protocol::value::Value;
 
 use crate::in_memory::{Fleet, ThinLink};
 

@@ -17,14 +17,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use common::config::Seating;
-use common::key::Key;
-use common::modes::Mode;
 use common::node::HostFacts;
-use common::ops::admin::{ModeSet, OfMember};
-use common::ops::reply::Reply;
-use common::ops::request::Request;
-use common::ops::status::Health;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::{ModeSet, OfMember};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Health;
+use distdb_protocol::value::Value;
 
 use crate::in_memory::{Fleet, ThinLink};
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::members::REMOVED_MAX;
 use common::config::{Policy, Profile, Seating};
-use common::invitation::INVITATIONS_MAX;
-use common::key::Key;
 use common::node::HostFacts;
-use common::ops::admin::TransferLeader;
-use common::ops::placement::LeaderZone;
-use common::ops::request::Request;
 use common::raft::configuration::Configuration;
-use common::value::Value;
+use distdb_protocol::invitation::INVITATIONS_MAX;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::placement::LeaderZone;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use crate::in_memory::Fleet;
 
@@ -65,7 +65,8 @@ fn replacements_lose_no_write_and_leave_bounded_state() {
     println!("{count} replacements, {writes} writes kept, a configuration of {bytes} bytes");
 }
 
-/// Stops also interrupt promotions, demotions and transfers. `SEEDS` says how many orders are tried.
+/// Stops also interrupt promotions, demotions and transfers. `SEEDS` says how many orders are
+/// tried.
 #[test]
 fn a_fleet_that_was_shut_down_in_any_order_restarts() {
     for seed in 0..std::env::var("SEEDS").map_or(4, |it| it.parse().expect("a number")) {

@@ -13,17 +13,17 @@ use common::broadcast::message::{
 };
 use common::broadcast::store::{Entry, Write};
 use common::causal::tree::Bucket;
-use common::clock::version::Version;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
-use common::identity::{ClusterId, Incarnation, NodeId};
-use common::key::Key;
-use common::modes::Mode;
 use common::node::Message;
 use common::peer::frame::{self, FrameError, Kind};
-use common::sizes::FRAME_BYTES_MAX;
-use common::value::Value;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::{ClusterId, Incarnation, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
+use distdb_protocol::value::Value;
 use proptest::prelude::*;
 
 /// The message's frame is these bytes, and these bytes are its frame.

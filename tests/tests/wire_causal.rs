@@ -10,13 +10,13 @@ use common::causal::record::{Record, Step};
 use common::causal::tree::{Bucket, BucketSet};
 use common::causal::version::Version;
 use common::causal::write::{Tagged, Write};
-use common::clock::{Dot, VectorClock};
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::command::Tag;
 use common::kv::outcome::Outcome;
 use common::node::Message as NodeMessage;
-use common::value::Value;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::value::Value;
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     let bytes = postcard::to_stdvec(value).expect("no unsized part");

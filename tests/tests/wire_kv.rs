@@ -2,29 +2,28 @@
 //! these bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
-
-use common::access::Actor;
-use common::identity::{InvitationId, LeaseId, NodeId, PublicKey};
-use common::invitation::{Invitation, Verifier};
-use common::key::Key;
 use common::kv::accounts::Row;
 use common::kv::agents::{self, AgentEnrolRequest, AgentSharedSecret};
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use common::kv::state::part::Part;
 use common::kv::store::{Head, Item};
-use common::modes::{Resolver, Rule};
-use common::ops::admin::ModeSet;
-use common::ops::agents::{AgentInvite, AgentRevoke};
-use common::ops::compare::{Compare, Conditions, Relation, Target};
-use common::ops::etcd_auth::AuthRefusal;
-use common::ops::keys::{Compact, Incr, Put, Selection};
-use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
-use common::ops::request::{Call, OnceId, Request};
-use common::ops::txn::Txn;
 use common::raft::log::{Entry, Payload};
-use common::term::{Stamp, Term};
-use common::value::Value;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, PublicKey};
+use distdb_protocol::invitation::{Invitation, Verifier};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
+use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::etcd_auth::AuthRefusal;
+use distdb_protocol::ops::keys::{Compact, Incr, Put, Selection};
+use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
+use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::term::{Stamp, Term};
+use distdb_protocol::value::Value;
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     hex_of(&postcard::to_stdvec(value).expect("no unsized part"))
@@ -277,7 +276,7 @@ fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
     let former = agents::Row::Former(name("a"), enrolment.clone());
     let agent = agents::Row::Agent(name("a"), enrolment);
     let awaited = serde_json::json!({
-        "role": "r", "since_ms": 3, "absence_ms": 300, "leases": [common::identity::LeaseId(7)],
+        "role": "r", "since_ms": 3, "absence_ms": 300, "leases": [distdb_protocol::identity::LeaseId(7)],
     });
     let awaited = serde_json::from_value(awaited).expect("all its fields");
     for (row, expected) in [

@@ -5,16 +5,9 @@ use bytes::Bytes;
 use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo};
 use common::cluster::joining::Refusal;
 use common::config::{Profile, VotingSettings};
-use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
-use common::invitation::Ticket;
 use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::kv::outcome::{Outcome, Refused};
-use common::modes::Mode;
 use common::node::Message as NodeMessage;
-use common::ops::admin::{OfMember, TransferLeader};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::placement::{PreferredZone, Pruned};
-use common::ops::request::{Call, Request};
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, HealthReport, Message, Relayed};
@@ -23,7 +16,14 @@ use common::raft_mode::message::{
     Answered, Ask, LeasePoll, LeaseQuestion, LeaseRange, Message as ModeMessage, Newcomer,
 };
 use common::storage::FreeSpace;
-use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
+use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, NodeName};
+use distdb_protocol::invitation::Ticket;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::placement::{PreferredZone, Pruned};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 use serde_json::{from_value, json};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {

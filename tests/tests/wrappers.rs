@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::process::Command;
 use std::thread;
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 use tests::cluster::LocalCluster;
 
 use crate::wrappers::rows::{CONTAINER, ROWS};

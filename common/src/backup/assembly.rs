@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+
 use crate::backup::format::{
     BackedUpKeyChange, BackupError, BackupSectionItem, Head, Reader, Summary,
 };
 use crate::backup::section::{IncrementalBackupSection, RestoreStep};
 use crate::backup::seek::Doubt;
 use crate::backup::{Contents, hash_of, id_of};
-use crate::identity::LeaseId;
-use crate::key::Key;
 use crate::kv::agents::Agents;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::part::{Assembly, Part};
 use crate::kv::store::Store;
 use crate::kv::{lease, lock};
-use crate::modes::{Mode, ModeTable};
 use crate::raft::message::NUMBER_MAX;
 use crate::{broadcast, causal};
 

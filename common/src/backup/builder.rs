@@ -23,22 +23,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::access::Actor;
+use distdb_protocol::access::Actor;
+use distdb_protocol::clock::version::CLOCK_PEER_MAX;
+use distdb_protocol::clock::{self, Dot};
+use distdb_protocol::identity::{ClusterId, Incarnation, LeaseId, NodeId, NodeName};
+use distdb_protocol::key::{Key, check_prefix};
+use distdb_protocol::modes::{MODES_MAX, Mode, ModeTable, Rule};
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::value::Value;
+
 use crate::backup::Contents;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::version::Version;
-use crate::clock::version::CLOCK_PEER_MAX;
-use crate::clock::{self, Dot};
-use crate::identity::{ClusterId, Incarnation, LeaseId, NodeId, NodeName};
-use crate::key::{Key, check_prefix};
 use crate::kv::history::Author;
 use crate::kv::lock::Claim;
 use crate::kv::state::State;
 use crate::kv::{lease, store};
-use crate::modes::{MODES_MAX, Mode, ModeTable, Rule};
-use crate::ops::watching::EventKind;
 use crate::raft::message::NUMBER_MAX;
-use crate::value::Value;
 use crate::{broadcast, causal};
 
 /// The node id that stands for the unknown writer of an imported causal or broadcast value.

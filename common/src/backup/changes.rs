@@ -10,6 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
+use distdb_protocol::ops::backup::Backup;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::time::{Time, millis};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backup::format::{
@@ -19,9 +22,6 @@ use crate::backup::format::{
 use crate::backup::{Contents, id_of};
 use crate::kv::journal::{Journal, JournalEntryPosition, JournalRowDelta};
 use crate::kv::state::part::Part;
-use crate::ops::backup::Backup;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::time::{Time, millis};
 
 /// A node's data at one moment, from which it writes a full or incremental backup. `journal` has
 /// the node's recent changes up to that moment.

@@ -6,14 +6,14 @@ use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::time::{millis, show_unix_ms};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::format::BackupError;
 use crate::backup::retention::{self, ClockReadings};
 use crate::backup::timeline::Damage;
 use crate::backup::{RestoreError, Restored, restore_moment};
-use crate::ops::keys::Moment;
-use crate::time::{millis, show_unix_ms};
 
 /// Identifies a full backup and the changes after it, by the revision and time of that backup.
 /// Chains are ordered by revision first, because clocks may be wrong.

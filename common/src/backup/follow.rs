@@ -11,15 +11,16 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
+use distdb_protocol::ops::backup::{Backup, BackupMore, BackupPiece};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::{Time, millis};
+
 use crate::backup::directory::{BackupChainProgress, Chain, Keep};
 use crate::backup::format::{BackupError, Reader, Summary};
 use crate::backup::restore::{may_succeed, restore};
 use crate::backup::retention::{self, ClockReadings};
 use crate::backup::timeline::{Damage, Scan, survey};
 use crate::kv::history::SET_BACK_MS_MAX;
-use crate::ops::backup::{Backup, BackupMore, BackupPiece};
-use crate::ops::request::Request;
-use crate::time::{Time, millis};
 
 /// The temporary file names under which a full backup and a progress file are written, before they
 /// are renamed into place.

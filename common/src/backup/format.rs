@@ -20,22 +20,22 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::{ClusterId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::sizes::ITEM_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::version::Version;
-use crate::clock::VectorClock;
-use crate::identity::{ClusterId, NodeName};
-use crate::key::Key;
 use crate::kv::agents::BackedUpAgent;
 use crate::kv::history::{Author, Event};
 use crate::kv::journal::{JournalEntryPosition, STEPS_MAX};
 use crate::kv::state::part::Part;
 use crate::kv::store;
-use crate::modes::Mode;
-use crate::ops::watching::EventKind;
-use crate::sizes::ITEM_BYTES_MAX;
 
 /// The first bytes of every backup.
 pub const MAGIC: &[u8; 14] = b"distdb-backup\n";

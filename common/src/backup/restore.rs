@@ -2,6 +2,9 @@
 
 use std::io::{self, Read};
 
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::ops::keys::Moment;
+
 use crate::backup::Contents;
 use crate::backup::assembly::RestoreAssembler;
 use crate::backup::directory::{BackupChainProgress, Chain};
@@ -9,8 +12,6 @@ use crate::backup::format::{BackupError, Reader};
 use crate::backup::section::IncrementalBackupSection;
 use crate::backup::seek::{Doubt, RestorePointSearch};
 use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_absent};
-use crate::identity::ClusterId;
-use crate::ops::keys::Moment;
 
 /// How far a restored cluster advances its revision, if it can't derive a new one from the clock.
 /// Revisions serve as fencing tokens. The old cluster may have issued more of them after the

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use distdb_protocol::time::millis;
+
 use crate::backup::directory::Keep;
-use crate::time::millis;
 
 /// The earliest and the latest time at which an event may have happened, in Unix milliseconds.
 ///

@@ -4,14 +4,15 @@
 //! A revision selects the last moment before the next revision. A time selects the state after the
 //! last log entry at or before that time, as it does for `get --at`.
 
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::status::ClockSetBack;
+use distdb_protocol::time::show_unix_ms;
+
 use crate::backup::format::BackupError;
 use crate::backup::time_spans::is_leap;
 use crate::backup::timeline::{Cover, Point, RestorePoint};
-use crate::key::Key;
 use crate::kv::history::set_back_between;
-use crate::ops::keys::Moment;
-use crate::ops::status::ClockSetBack;
-use crate::time::show_unix_ms;
 
 /// A warning that the restored contents may differ from those at the requested moment. Times are in
 /// milliseconds since 1970.

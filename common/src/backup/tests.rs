@@ -7,18 +7,19 @@ mod wrong_clocks;
 
 use std::time::Duration;
 
+use distdb_protocol::clock::{self, Dot};
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::millis;
+
 use super::directory::{Chain, Keep, Surplus};
 use super::format::{BackupError, Reader};
 use super::*;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::version::Version;
-use crate::clock::{self, Dot};
-use crate::identity::{Incarnation, NodeId};
 use crate::kv::command::{Command, Origin};
-use crate::ops::keys::Moment;
-use crate::ops::request::Call;
-use crate::term::Stamp;
-use crate::time::millis;
 
 /// One of each kind that a backup holds.
 const LINES: [&str; 12] = [

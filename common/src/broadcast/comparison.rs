@@ -29,14 +29,15 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::invariants::require;
 use crate::broadcast::message::{ComparisonReport, CopyHashes, RoundOutcome};
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::broadcast::store::{Store, Write};
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
-use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
-use crate::time::Time;
 
 /// From this protocol version on, two peers compare their copies of the keys. Dropping tombstones
 /// needs more: the cluster version must have reached this number too.

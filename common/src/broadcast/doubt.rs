@@ -11,11 +11,11 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::time::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::identity::{Incarnation, NodeId};
-use crate::time::Time;
 
 /// A flag that says that a node's copy of the keys may be incomplete. It arises when a node begins
 /// to serve clients without having found a member to fetch the keys from, and spreads to nodes that

@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::time::Time;
+
 use crate::broadcast::message::{ComparisonReport, Heartbeat, Message};
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::identity::{Incarnation, NodeId};
-use crate::time::Time;
 
 impl BroadcastReplica {
     /// Sends a heartbeat to all connected peers.

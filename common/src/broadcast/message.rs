@@ -8,13 +8,14 @@ pub use crate::broadcast::repair::message::{
     RepairChunk, RepairChunkId, RepairContent, RepairMessage, RepairQuery, RepairRequest,
 };
 
+use distdb_protocol::clock::version::CLOCK_PEER_MAX;
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::key::Key;
+
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::store::Write;
-use crate::clock::version::CLOCK_PEER_MAX;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::Members;
-use crate::identity::{Incarnation, NodeId};
-use crate::key::Key;
 
 /// A message between two nodes in broadcast mode.
 ///

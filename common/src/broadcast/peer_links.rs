@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use distdb_protocol::identity::{Incarnation, NodeId, NodeName};
+
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::invariants::require;
 use crate::broadcast::message::{ComparisonReport, Heard};
 use crate::broadcast::repair::RepairBackoff;
-use crate::identity::{Incarnation, NodeId, NodeName};
 
 /// A connected peer.
 #[derive(Debug, Clone)]

@@ -3,13 +3,14 @@
 
 use std::collections::VecDeque;
 
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Delete, Reply, Written};
+use distdb_protocol::time::Time;
+
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
-use crate::clock::version::Version;
-use crate::key::Key;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Delete, Reply, Written};
 use crate::protocol::{Answer, RequestId};
-use crate::time::Time;
 
 /// The most keys that one batch of a prefix deletion examines.
 const KEYS_MAX: usize = 5_000;
@@ -131,18 +132,19 @@ impl BroadcastReplica {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::identity::{ClusterId, NodeId};
+    use distdb_protocol::modes::Mode;
+    use distdb_protocol::ops::keys::Selection;
+    use distdb_protocol::ops::request::{Call, Request};
+    use distdb_protocol::value::Value;
+
     use super::*;
     use crate::broadcast::{Broadcast, Record};
     use crate::config::Config;
-    use crate::identity::{ClusterId, NodeId};
-    use crate::modes::Mode;
-    use crate::ops::keys::Selection;
-    use crate::ops::request::{Call, Request};
     use crate::protocol::{Input, Protocol};
-    use crate::value::Value;
 
     fn node() -> Broadcast {
-        let name: crate::identity::NodeName = "n1".parse().expect("a name");
+        let name: distdb_protocol::identity::NodeName = "n1".parse().expect("a name");
         let config = Config {
             node: NodeId(1),
             key: Default::default(),

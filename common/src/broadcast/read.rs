@@ -1,15 +1,16 @@
 //! Reads from the local replica.
 
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{Get, Item, List, Reply};
+use distdb_protocol::value::Value;
+
 use crate::broadcast::BroadcastReplica;
 use crate::broadcast::store::Entry;
-use crate::key::Key;
 use crate::kv::page::{Row, page};
 use crate::kv::watch::newest::Holder;
-use crate::modes::Mode;
-use crate::ops::failure::Failure;
-use crate::ops::keys::Range;
-use crate::ops::reply::{Get, Item, List, Reply};
-use crate::value::Value;
 
 impl BroadcastReplica {
     pub(super) fn get(&self, key: &Key) -> Result<Reply, Failure> {

@@ -54,15 +54,16 @@ pub(super) use turns::RepairTurns;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Reply, Synced};
+use distdb_protocol::time::Time;
+
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::broadcast::repair::message::RepairMessage;
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Reply, Synced};
 use crate::protocol::{Answer, RequestId};
-use crate::time::Time;
 
 /// Limits the backoff between two automatic repairs from the same peer. The pause starts at one
 /// heartbeat interval, and doubles at most this many times.

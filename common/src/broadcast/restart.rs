@@ -28,10 +28,11 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::time::{Time, micros};
+
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
-use crate::time::{Time, micros};
 
 /// The most tombstones that a restarted node writes when clients delete keys that it does not have.
 ///

@@ -3,6 +3,17 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
+use distdb_protocol::identity::{ClusterId, Keys, NodeId};
+use distdb_protocol::invitation::{Invitation, Invitations};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{Header, List};
+use distdb_protocol::ops::status::{Check, Members, Status};
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use crate::broadcast::message::Message;
 use crate::broadcast::store::Store;
 use crate::broadcast::{BroadcastReplica, Effects, ReplicaWithMembership};
@@ -11,18 +22,8 @@ use crate::cluster::joining::Welcome;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{Membership, Record};
 use crate::config::Config;
-use crate::identity::{ClusterId, Keys, NodeId};
-use crate::invitation::{Invitation, Invitations};
-use crate::key::Key;
 use crate::kv::watch::newest::Holder;
-use crate::modes::Mode;
-use crate::ops::failure::Failure;
-use crate::ops::keys::Range;
-use crate::ops::reply::{Header, List};
-use crate::ops::status::{Check, Members, Status};
 use crate::protocol::{Input, Protocol};
-use crate::time::Time;
-use crate::value::Value;
 
 /// A node in broadcast mode that runs by itself: a copy of the keys, and the list of members.
 #[derive(Debug)]
@@ -255,16 +256,16 @@ mod tests {
     use std::io;
     use std::time::Duration;
 
+    use distdb_protocol::clock::version::Version;
+    use distdb_protocol::identity::Incarnation;
+    use distdb_protocol::ops::keys::Selection;
+    use distdb_protocol::ops::request::{Call, Request};
     use proptest::prelude::*;
 
     use super::*;
     use crate::broadcast::peer_links::BroadcastPeer;
     use crate::broadcast::store::{Entry, Write};
-    use crate::clock::version::Version;
     use crate::config::Keeping;
-    use crate::identity::Incarnation;
-    use crate::ops::keys::Selection;
-    use crate::ops::request::{Call, Request};
     use crate::protocol::RequestId;
     use crate::storage::Save;
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::{ModeRow, Rule};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::status::{Check, MemberStatus, Members, PeerState, PeerStatus, Status};
+use distdb_protocol::time::{Time, millis};
+
 use crate::broadcast::BroadcastReplica;
 use crate::cluster::members::Member;
 use crate::cluster::membership::Membership;
-use crate::identity::NodeId;
-use crate::modes::{ModeRow, Rule};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::status::{Check, MemberStatus, Members, PeerState, PeerStatus, Status};
-use crate::time::{Time, millis};
 
 /// The role that the status shows for every member, because broadcast mode has no roles.
 const ROLE: &str = "none";

@@ -1,16 +1,16 @@
 //! The keys of a node, each with its latest write. Deletions are remembered as tombstones.
 
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::key::Key;
+use distdb_protocol::value::Value;
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::broadcast::invariants::require;
 use crate::broadcast::message::CopyHashes;
-use crate::clock::version::Version;
 use crate::hash_tree::{Bucket, HashTree};
-use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
-use crate::value::Value;
 
 /// A write of one key in broadcast mode. Nodes send it to their peers when it is made, and in the
 /// chunks of a sync or repair.
@@ -276,10 +276,10 @@ fn entry_hash(key: &Key, entry: &Entry) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::identity::{Incarnation, NodeId};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::identity::{Incarnation, NodeId};
 
     fn write(key: &str, clock: u64, node: u64, value: Option<&str>) -> Write {
         let version = Version { clock, node: NodeId(node), incarnation: Incarnation(1) };

@@ -6,16 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, RepairChunkId, RepairMessage, SyncChunk};
 use crate::broadcast::repair::{DifferenceSearch, RepairProgress};
 use crate::broadcast::store::Write;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects, FOUND_PATIENCE};
-use crate::identity::{Incarnation, NodeId};
-use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event, Readiness};
 use crate::protocol::RequestId;
-use crate::time::Time;
 
 /// How many times a node that fetches a peer's keys retries or polls without an answer, before it
 /// gives up on that peer.

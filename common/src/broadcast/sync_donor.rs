@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
 use crate::broadcast::message::{Heard, Message, SyncChunk};
 use crate::broadcast::store::{Entry, Write};
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::identity::NodeId;
-use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
-use crate::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The target size of a chunk of keys sent to a syncing peer, in bytes. The last entry may exceed
 /// it. The size is large enough to need few round trips, and small enough not to delay heartbeats.

@@ -1,9 +1,10 @@
 //! Events that a node emits only when tracing, so that its run can be checked against the TLA+
 //! specification.
 
+use distdb_protocol::identity::NodeId;
+
 use crate::broadcast::message::Heartbeat;
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 
 impl BroadcastReplica {

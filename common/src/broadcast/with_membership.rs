@@ -4,16 +4,17 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::served::MembershipOp;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::message::{ComparisonReport, Heartbeat, Message};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
-use crate::identity::NodeId;
-use crate::ops::request::Request;
-use crate::ops::served::MembershipOp;
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
-use crate::time::Time;
 
 /// A no-op message that keeps connections alive while other messages wait for a disk write. It
 /// refuses a sync session that never exists, so peers of every release ignore it.

@@ -1,20 +1,21 @@
 //! Applies the writes of this node's clients, and the writes that peers broadcast.
 
+use distdb_protocol::clock::version::{CLOCK_MAX, Version};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{Reply, Written};
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use crate::broadcast::message::Message;
 use crate::broadcast::store::{Entry, Merged, Write};
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::clock::version::{CLOCK_MAX, Version};
-use crate::identity::NodeId;
-use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
-use crate::ops::failure::Failure;
-use crate::ops::keys::Selection;
-use crate::ops::reply::{Reply, Written};
-use crate::ops::watching::EventKind;
 use crate::protocol::Change;
 use crate::protocol::RequestId;
-use crate::time::Time;
-use crate::value::Value;
 
 impl BroadcastReplica {
     pub(super) fn put(

@@ -2,8 +2,8 @@
 //! normally never goes back.
 //!
 //! The clock gives each write a time that people can read, and that orders concurrent writes.
-//! Dependencies between writes are decided by [`crate::clock::VectorClock`], never by this clock.
-//! So a wrong wall clock can only affect the order of concurrent writes.
+//! Dependencies between writes are decided by [`distdb_protocol::clock::VectorClock`], never by
+//! this clock. So a wrong wall clock can only affect the order of concurrent writes.
 //!
 //! Wall clocks are sometimes wrong, so [`SKEW_MS_MAX`] limits them in two ways. A connected node
 //! caps its own wall clock at that much ahead of most other nodes' ([`limit_ms`]). And a peer's
@@ -18,9 +18,8 @@
 //! physical and the logical part are one number, so the counter overflows into the next
 //! millisecond.
 
+use distdb_protocol::time::{Time, millis};
 use serde::{Deserialize, Serialize};
-
-use crate::time::{Time, millis};
 
 /// How far a wall clock may be ahead of other nodes' clocks, in milliseconds. Hosts with NTP differ
 /// by some tens, and by up to 128 before ntpd steps the clock; CockroachDB tolerates 500.

@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+
 use crate::causal::write::Write;
-use crate::clock::{Dot, VectorClock};
-use crate::identity::NodeId;
 
 /// The recent writes of each node, kept for resending until all members have them or this log is
 /// full. This is not the WAL.

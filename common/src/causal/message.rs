@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::patch::Cursor;
 use crate::causal::tree::BucketSet;
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, Write};
-use crate::clock::{Dot, VectorClock};
-use crate::identity::NodeId;
-use crate::key::Key;
 
 /// A message of causal mode from one node to another.
 ///

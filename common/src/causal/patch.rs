@@ -1,12 +1,12 @@
 //! Merges the versions of two nodes. The result is a patch for one node's store. It is small if the
 //! nodes have much in common, and can be split after any version.
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::key::Key;
+use distdb_protocol::sizes::DOT_BYTES;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::version::Version;
-use crate::clock::{Dot, VectorClock};
-use crate::key::Key;
-use crate::sizes::DOT_BYTES;
 
 #[doc(hidden)]
 pub use Cursor as Place;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::sizes::DOT_BYTES;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::patch::Patch;
 use crate::causal::write::Write;
-use crate::clock::VectorClock;
-use crate::sizes::DOT_BYTES;
 
 /// A WAL record of causal mode: all changes of one commit, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,16 +4,16 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use distdb_protocol::clock::{NODES_MAX, VectorClock};
+use distdb_protocol::key::Key;
+use distdb_protocol::sizes::{DOT_BYTES, ITEM_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::causal::hybrid::Timestamp;
 use crate::causal::store::Store;
 use crate::causal::version::Version;
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
-use crate::clock::{NODES_MAX, VectorClock};
-use crate::key::Key;
 use crate::kv::session::{self, Sessions};
-use crate::sizes::{DOT_BYTES, ITEM_BYTES_MAX};
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 
 /// A node's persistent causal state at one WAL position. It is never sent to peers, which get
@@ -151,12 +151,13 @@ impl DecodedSnapshot {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use distdb_protocol::clock::Dot;
+    use distdb_protocol::identity::NodeId;
+    use distdb_protocol::value::Value;
+
     use super::*;
-    use crate::clock::Dot;
-    use crate::identity::NodeId;
     use crate::kv::command::Tag;
     use crate::kv::outcome::Outcome;
-    use crate::value::Value;
 
     /// A write of node `node`.
     pub(crate) fn write(node: u64, counter: u64, key: &str, value: Vec<u8>) -> Write {

@@ -1,14 +1,15 @@
 //! The status that causal mode reports to operators.
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::status::{CausalStatus, Suspicion};
+use distdb_protocol::time::{Time, millis};
+
 use crate::causal::Causal;
 use crate::causal::replication::peer::CausalPeer;
 use crate::causal::store::Store;
-use crate::clock::VectorClock;
 use crate::cluster::detector::Detector;
-use crate::identity::{NodeId, NodeName};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::status::{CausalStatus, Suspicion};
-use crate::time::{Time, millis};
 
 impl Causal {
     /// Fails until this node has a complete state, because an incomplete one is never served (S8 in

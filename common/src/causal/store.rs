@@ -7,6 +7,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use distdb_protocol::key::Key;
 use imbl::OrdSet;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -14,7 +15,6 @@ use crate::causal::patch::{Cursor, Patch};
 use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
-use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
 
 /// The most bytes that a version's metadata takes in a snapshot: its write id, timestamps, counters
@@ -258,13 +258,13 @@ fn weight(key: &Key, versions: &[Version]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::clock::{Dot, VectorClock};
+    use distdb_protocol::identity::NodeId;
+    use distdb_protocol::value::Value;
     use proptest::prelude::*;
 
     use super::*;
     use crate::causal::hybrid::Timestamp;
-    use crate::clock::{Dot, VectorClock};
-    use crate::identity::NodeId;
-    use crate::value::Value;
 
     /// The simplest possible node: its store, and its clock.
     #[derive(Clone, Default)]

@@ -15,21 +15,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::{ClusterId, Incarnation};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::{
+    Conflicts, Delete, Element, Get, Incr, Put, Read, Resolve, Selection,
+};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::value::Value;
+
 use super::*;
-use crate::clock::context::Context;
 use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
-use crate::identity::{ClusterId, Incarnation};
-use crate::key::Key;
-use crate::modes::{Mode, Resolver, Rule};
 use crate::observe::{CausalDetail, CausalEvent, Event};
-use crate::ops::acks::Acks;
-use crate::ops::failure::Failure;
-use crate::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Read, Resolve, Selection};
-use crate::ops::reply::Reply;
-use crate::ops::request::{Call, Request, RequestTag};
 use crate::protocol::{Answer, RequestId};
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES, Save};
-use crate::value::Value;
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION: Duration = Duration::from_millis(500);

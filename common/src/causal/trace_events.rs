@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::key::Key;
+
 use crate::causal::record::Step;
 use crate::causal::store::Store;
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
-use crate::clock::context::Context;
-use crate::clock::{Dot, VectorClock};
-use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
 use crate::protocol::held_effects::AwaitedSyncGroup;
 

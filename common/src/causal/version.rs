@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use distdb_protocol::clock::{COUNTER_MAX, Dot};
+use distdb_protocol::key::Key;
+use distdb_protocol::resolver::Resolvable;
+use distdb_protocol::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::hybrid::Timestamp;
-use crate::causal::resolver::Resolvable;
 use crate::causal::write::{LAMPORT_MAX, Write};
-use crate::clock::{COUNTER_MAX, Dot};
-use crate::key::Key;
 use crate::kv::bytes_shared;
-use crate::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::value::Value;
 
 /// The most bytes that a [`Version`], one of a key's concurrent values, takes together with its
 /// key.

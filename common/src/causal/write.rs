@@ -1,15 +1,15 @@
 //! Writes: changes of keys, as nodes send them to each other.
 
+use distdb_protocol::access::Actor;
+use distdb_protocol::clock::{COUNTER_MAX, Dot, NODES_MAX};
+use distdb_protocol::key::Key;
+use distdb_protocol::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Actor;
 use crate::causal::hybrid::Timestamp;
-use crate::clock::{COUNTER_MAX, Dot, NODES_MAX};
-use crate::key::Key;
 use crate::kv::command::Tag;
 use crate::kv::outcome::Outcome;
-use crate::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::value::Value;
 
 /// The highest value to which a peer can raise this node's Lamport clock. The cap keeps a faulty
 /// peer from exhausting the clock: this node's own writes can still count up to [`LAMPORT_MAX`].

@@ -1,8 +1,9 @@
 //! How many members a cluster can have.
 
+use distdb_protocol::ops::urls::{URL_BYTES_MAX, URLS_MAX};
+use distdb_protocol::sizes::ANSWER_BYTES_MAX;
+
 use crate::cluster::joining::Refusal;
-use crate::ops::urls::{URL_BYTES_MAX, URLS_MAX};
-use crate::sizes::ANSWER_BYTES_MAX;
 
 /// The maximum number of members in a cluster. Each member has a connection to every other member.
 pub const MEMBERS_MAX: usize = 256;

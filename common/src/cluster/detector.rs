@@ -41,7 +41,7 @@ use std::collections::VecDeque;
 use std::f64::consts::LOG10_E;
 use std::time::Duration;
 
-use crate::time::{Time, micros};
+use distdb_protocol::time::{Time, micros};
 
 /// The suspicion level (phi) at which the failure detector suspects a peer. Cassandra and the
 /// experiments in the phi-accrual paper (Hayashibara et al. 2004) use the same value.

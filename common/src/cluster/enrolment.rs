@@ -3,9 +3,8 @@
 
 use std::fmt;
 
+use distdb_protocol::identity::{InvitationId, NodeName, PublicKey};
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{InvitationId, NodeName, PublicKey};
 
 /// A request to register (enrol) a new agent in the cluster, or to renew an existing agent's
 /// enrolment. The member that the agent is connected to makes the request.

@@ -44,13 +44,13 @@ pub use wait_reason::BootstrapWaitReason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::invitation::{Invitation, Verifier};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::hello::{Hello, is_address};
-use crate::identity::{ClusterId, NodeId, NodeName};
-use crate::invitation::{Invitation, Verifier};
 
 /// The default for how long a member must be absent before a node with the cluster secret may take
 /// over its name.

@@ -5,9 +5,8 @@
 //! Members that it had never heard of would look like members that joined while it was away. They
 //! are recognized by their far shorter logs, because a recovery makes the log index jump.
 
+use distdb_protocol::term::Index;
 use serde::{Deserialize, Serialize};
-
-use crate::term::Index;
 
 /// The minimum amount by which `distdbd recover` advances the Raft log index.
 ///

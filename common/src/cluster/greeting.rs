@@ -100,12 +100,15 @@ impl Greeting {
 mod tests {
     use std::time::Duration;
 
+    use distdb_protocol::identity::{
+        ClusterId, Incarnation, Keys, NAME_BYTES_MAX, NodeId, PublicKey,
+    };
+    use distdb_protocol::modes::Mode;
+    use distdb_protocol::term::Index;
+
     use super::*;
     use crate::cluster::hello::{ADDRESS_BYTES_MAX, HELLO_BYTES_MAX, Purpose};
-    use crate::identity::{ClusterId, Incarnation, Keys, NAME_BYTES_MAX, NodeId, PublicKey};
-    use crate::modes::Mode;
     use crate::peer::frame::{self, Kind};
-    use crate::term::Index;
 
     #[test]
     fn the_longest_greeting_fits_and_reads_as_a_plain_hello() {

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey};
+use distdb_protocol::modes::Mode;
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey};
-use crate::modes::Mode;
 
 /// The newest cluster version that this node supports. A cluster version fixes the formats of log
 /// entries, messages and files. The node uses a version only once the cluster has agreed on it

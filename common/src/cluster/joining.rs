@@ -15,15 +15,16 @@
 //! contact with all other members also requests to join, and is welcomed at once.
 //!
 //! On each of these connections, both sides prove that they know the invitation
-//! ([`crate::invitation`]). An existing member needs no invitation, because its key is known.
+//! ([`distdb_protocol::invitation`]). An existing member needs no invitation, because its key is
+//! known.
 
+use distdb_protocol::identity::{ClusterId, InvitationId};
+use distdb_protocol::invitation::Denial;
+use distdb_protocol::modes::Mode;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
-use crate::identity::{ClusterId, InvitationId};
-use crate::invitation::Denial;
-use crate::modes::Mode;
 
 /// The answer to a node that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use distdb_protocol::identity::{Keys, NAME_BYTES_MAX, NodeId, NodeName};
+use distdb_protocol::invitation::Invitations;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::{ADDRESS_BYTES_MAX, is_address};
-use crate::identity::{Keys, NAME_BYTES_MAX, NodeId, NodeName};
-use crate::invitation::Invitations;
 
 /// The maximum number of member records. It exceeds the cluster's member limit, because a node may
 /// learn of a new member before it learns of a removal. The limit keeps a faulty peer from filling

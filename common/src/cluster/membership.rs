@@ -23,16 +23,16 @@ mod version;
 
 use std::sync::Arc;
 
+use distdb_protocol::identity::{ClusterId, Incarnation, NodeId, NodeName, PublicKey};
+use distdb_protocol::invitation::Invitations;
+use distdb_protocol::time::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::{self, Hello, Purpose};
 use crate::cluster::members::{Member, Members};
 use crate::cluster::membership::links::MemberLinks;
 use crate::config::Config;
-use crate::identity::{ClusterId, Incarnation, NodeId, NodeName, PublicKey};
-use crate::invitation::Invitations;
 use crate::observe::Event;
-use crate::time::Time;
 
 /// The membership state that a node saves to disk, and restores after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -63,12 +63,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::{Time, millis};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::probing::link::{PendingProbeMessage, ProbedLink, SuspicionSpread};
 use crate::config::Config;
-use crate::identity::NodeId;
-use crate::time::{Time, millis};
 
 /// The first cluster version that supports probing.
 pub(crate) const VERSION: u32 = 2;

@@ -24,13 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::term::{EntryId, Index, Term};
+
 use crate::cluster::members::Member;
 #[doc(hidden)]
 pub use crate::cluster::recovery::election_forecast::History;
 use crate::cluster::recovery::election_forecast::{ElectionForecast, NodeElectionKnowledge};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
-use crate::identity::{ClusterId, NodeId, NodeName};
-use crate::term::{EntryId, Index, Term};
 
 /// A summary of how far a node's log goes, written as `NAME:TERM:INDEX:CLUSTER`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,15 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::{Keys, NodeId, NodeName, PublicKey};
+use distdb_protocol::ops::cluster::Report;
+use distdb_protocol::ops::status::{MemberStatus, Members, PeerState, Status};
+use distdb_protocol::term::{EntryId, Index, Term};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::context::Context;
-use crate::clock::{Dot, VectorClock};
 use crate::cluster::members::{MEMBERS_MAX, Member};
-use crate::identity::{Keys, NodeId, NodeName, PublicKey};
-use crate::ops::cluster::Report;
-use crate::ops::status::{MemberStatus, Members, PeerState, Status};
-use crate::term::{EntryId, Index, Term};
 
 /// The most addresses that are dialled when asking all members for their state. It exceeds the
 /// member limit, because members may report different addresses for the same node.

@@ -1,9 +1,10 @@
 //! Decides whether a cluster can move to a later version: all members must be connected, and
 //! support it.
 
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+
 use crate::cluster::hello::PROTOCOL;
-use crate::identity::NodeName;
-use crate::ops::failure::{ErrorCode, Failure};
 
 /// The state of an upgrade, as one member sees it.
 #[derive(Debug)]

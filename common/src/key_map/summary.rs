@@ -4,8 +4,9 @@
 use std::iter::Sum;
 use std::sync::Arc;
 
+use distdb_protocol::key::Key;
+
 use super::{KeyMap, KeyMapNode, KeyMapNodeRows, child, find};
-use crate::key::Key;
 
 /// Counts, total size and newest revisions of a set of values, such as a subtree.
 #[derive(Debug, Clone, Copy, Default)]

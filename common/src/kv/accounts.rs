@@ -9,16 +9,17 @@ mod role;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use distdb_protocol::ops::etcd_auth::{
+    AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary, EtcdAccess, EtcdPermission, EtcdUser,
+    HASH_BYTES, NAME_BYTES_MAX, ROOT, SECRET_BYTES,
+};
+use distdb_protocol::sizes::CONTENTS_BYTES_MAX;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::accounts::role::EtcdRole;
 pub(crate) use crate::kv::accounts::role::PermissionRangeEnd;
 use crate::kv::map_diff::difference;
-use crate::ops::etcd_auth::{AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary};
-use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
-use crate::ops::etcd_auth::{HASH_BYTES, NAME_BYTES_MAX, ROOT, SECRET_BYTES};
-use crate::sizes::CONTENTS_BYTES_MAX;
 
 /// The limit on the number of users, and on the number of roles. It lets all their names fit into
 /// one answer, even when escaped.

@@ -28,12 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use distdb_protocol::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
+use distdb_protocol::invitation::{Denial, INVITATION_BYTES_MAX, Invitation, Invitations};
+use distdb_protocol::ops::agents::{AgentInvite, AgentPage, ListedAgent};
+use distdb_protocol::term::Stamp;
+
 pub use crate::cluster::enrolment::{AgentEnrolRequest, AgentSharedSecret};
-use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
-use crate::invitation::{Denial, INVITATION_BYTES_MAX, Invitation, Invitations};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
-use crate::ops::agents::{AgentInvite, AgentPage, ListedAgent};
-use crate::term::Stamp;
 
 /// The limit on enrolled agents. A full table takes about 20 MB.
 const AGENTS_MAX: usize = 65_536;

@@ -4,17 +4,17 @@
 //! every member. A client's request is logged as the same type that its JSON line is parsed into.
 
 use bytes::Bytes;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, PublicKey};
+use distdb_protocol::invitation::Verifier;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::request::{OnceId, Request, RequestTag};
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::access::Actor;
-use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
-use crate::invitation::Verifier;
-use crate::key::Key;
 use crate::kv::agents::AgentEnrolRequest;
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::request::{OnceId, Request, RequestTag};
 
 /// A change to the replicated state, as stored in an entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,18 +26,18 @@ pub use saved::Kept;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use distdb_protocol::access::Actor;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::status::ClockSetBack;
+use distdb_protocol::ops::watching::EventKind;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::access::Actor;
-use crate::key::Key;
 use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::history::index::{HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_sampled};
 use crate::kv::revision_jump::UnchangedRun;
 use crate::kv::store::{Item, Store};
-use crate::ops::status::ClockSetBack;
-use crate::ops::watching::EventKind;
 
 /// The approximate memory for one change, not counting the value that it replaced.
 const CHANGE_BYTES: u64 = 256;

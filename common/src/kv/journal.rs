@@ -10,17 +10,17 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::access::Rules;
+use distdb_protocol::modes::ModeTable;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Rules;
 use crate::kv::accounts::Accounts;
 use crate::kv::history::Event;
 use crate::kv::lock::Locks;
 use crate::kv::once::Once;
 use crate::kv::state::State;
 use crate::kv::state::part::Part;
-use crate::modes::ModeTable;
 
 /// The memory limit for the changes to leases, locks and other tables that the journal keeps for
 /// continuous backups. It suffices for about 50,000 grants or renewals of leases.
@@ -329,13 +329,14 @@ pub(crate) fn encode(row: &Part) -> Box<[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::key::Key;
+    use distdb_protocol::modes::Mode;
+    use distdb_protocol::ops::request::Request;
+    use distdb_protocol::term::Stamp;
+    use distdb_protocol::value::Value;
+
     use super::*;
-    use crate::key::Key;
     use crate::kv::command::{Command, Origin};
-    use crate::modes::Mode;
-    use crate::ops::request::Request;
-    use crate::term::Stamp;
-    use crate::value::Value;
 
     #[test]
     fn one_large_entry_pushes_out_no_changes_but_two_do() {

@@ -9,12 +9,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-
-use crate::access::Actor;
-use crate::identity::LeaseId;
-use crate::key::Key;
 
 /// The most leases that can exist at the same time.
 pub const LEASES_MAX: usize = 1_000_000;

@@ -9,14 +9,14 @@
 
 use std::ops::Bound;
 
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::value::Value;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::identity::LeaseId;
-use crate::key::Key;
 use crate::kv::map_diff::difference;
-use crate::ops::locks::Sharing;
-use crate::value::Value;
 
 /// How many released locks are remembered, so that their last fencing tokens stay valid. Only locks
 /// with no holder and no waiter count.

@@ -1,13 +1,13 @@
 //! Idempotency keys: a command with a `once` id is not applied again within a day, whichever client
 //! sends it.
 
+use distdb_protocol::ops::request::OnceId;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::kv::map_diff::difference;
 use crate::kv::outcome::{Outcome, Remembered};
 use crate::kv::session::Known;
-use crate::ops::request::OnceId;
 
 /// How long an idempotency key is remembered: one day, on the clock that leaders write into Raft
 /// log entries.

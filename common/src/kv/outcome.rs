@@ -6,26 +6,28 @@ mod steps;
 
 pub use steps::{Rows, StepOutcome};
 
+use distdb_protocol::clock::Dot;
+use distdb_protocol::identity::{InvitationId, LeaseId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::agents::AgentRevoked;
+use distdb_protocol::ops::backup::BackedUp;
+use distdb_protocol::ops::bytes;
+use distdb_protocol::ops::etcd_auth::{AuthChanged, AuthRefusal};
+use distdb_protocol::ops::forming::SecretList;
+use distdb_protocol::ops::reply::{
+    self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written,
+};
+use distdb_protocol::ops::scan::RangeDeleted;
+use distdb_protocol::ops::transaction::Transacted;
+use distdb_protocol::ops::trust::Withdrawn;
+use distdb_protocol::ops::urls::UrlsSet;
+use distdb_protocol::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
+use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Dot;
-use crate::identity::{InvitationId, LeaseId};
-use crate::key::Key;
 use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
-use crate::modes::Mode;
-use crate::ops::agents::AgentRevoked;
-use crate::ops::backup::BackedUp;
-use crate::ops::bytes;
-use crate::ops::etcd_auth::{AuthChanged, AuthRefusal};
-use crate::ops::forming::SecretList;
-use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
-use crate::ops::scan::RangeDeleted;
-use crate::ops::transaction::Transacted;
-use crate::ops::trust::Withdrawn;
-use crate::ops::urls::UrlsSet;
-use crate::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
-use crate::value::Value;
 
 /// The largest result that a command may produce, in bytes: half the size limit of a message to a
 /// client. A transaction that exceeds it can be refused, so all nodes must use the same value, or

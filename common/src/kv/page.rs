@@ -1,14 +1,14 @@
 //! Splits a range of keys into pages, each of which fits into one answer.
 
-use crate::identity::LeaseId;
-use crate::key::Key;
-use crate::ops::bytes::ESCAPE_BYTES;
-use crate::ops::keys::{Range, at_most};
-use crate::ops::reply::{Item, List};
-use crate::sizes::{
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::ESCAPE_BYTES;
+use distdb_protocol::ops::keys::{Range, at_most};
+use distdb_protocol::ops::reply::{Item, List};
+use distdb_protocol::sizes::{
     ANSWER_BYTES_MAX, ANSWER_ENVELOPE_BYTES, KEY_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX,
 };
-use crate::value::Value;
+use distdb_protocol::value::Value;
 
 /// The most keys on a page, so that one list does not delay other clients for long.
 pub(crate) const PAGE_ITEMS_MAX: usize = 10_000;

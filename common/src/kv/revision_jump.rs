@@ -20,7 +20,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::time::micros;
+use distdb_protocol::time::micros;
 
 /// How long a restore or a recovery sleeps before it derives its new revision from the wall clock.
 ///

@@ -1,9 +1,10 @@
 //! The rules for adding and removing cluster secrets. They apply with or without a Raft log.
 
-use crate::invitation::secret::SECRETS_MAX;
-use crate::invitation::{Invitation, Invitations};
+use distdb_protocol::invitation::secret::SECRETS_MAX;
+use distdb_protocol::invitation::{Invitation, Invitations};
+use distdb_protocol::ops::forming::Secrets;
+
 use crate::kv::outcome::Distrust;
-use crate::ops::forming::Secrets;
 
 /// Validates a request to add or remove a cluster secret, with which nodes can join. Each secret is
 /// stored as a row of the invitations table, `all`. Returns the row to store, or `None` if the

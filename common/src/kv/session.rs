@@ -13,15 +13,15 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use distdb_protocol::ops::REMEMBERED;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::kv::command::Tag;
 use crate::kv::outcome::{Outcome, Refused, Remembered};
-pub use crate::ops::REMEMBERED;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
 
 /// The approximate memory for one client, not counting its outcomes.
 const CLIENT_BYTES: usize = 288;
@@ -40,7 +40,7 @@ const _: () = assert!(CLIENTS_MAX as u64 / REMEMBERED.as_secs() >= 1_000);
 const FORGOTTEN_AT_ONCE: usize = 32;
 
 /// The most outcomes that are remembered for one client. A client never has more than
-/// [`crate::ops::OUTSTANDING_MAX`] outstanding requests; a script has one.
+/// [`distdb_protocol::ops::OUTSTANDING_MAX`] outstanding requests; a script has one.
 const OUTCOMES_MAX: usize = 1_024;
 
 /// An outcome above this size, in bytes, is assumed to contain values, which can be dropped to save

@@ -27,12 +27,19 @@ pub(crate) use scan::CachedSortedScan;
 
 use std::sync::Arc;
 
+use distdb_protocol::access::{Actor, Rules};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::invitation::Invitations;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::keys::Compact;
+use distdb_protocol::ops::locks::{NamedLease, Unlock};
+use distdb_protocol::ops::request::{OnceId, Request};
+use distdb_protocol::ops::served::RaftLoggedRequest;
+use distdb_protocol::term::Stamp;
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::access::{Actor, Rules};
-use crate::identity::NodeId;
-use crate::invitation::Invitations;
 use crate::kv::accounts::Accounts;
 use crate::kv::agents::Agents;
 use crate::kv::command::{Command, Proposal, Tag};
@@ -43,13 +50,6 @@ use crate::kv::once::{self, Once};
 use crate::kv::outcome::{Distrust, OUTCOME_BYTES_MAX, Outcome, Refused};
 use crate::kv::session::{Known, Sessions};
 use crate::kv::store::Store;
-use crate::modes::{Mode, ModeTable};
-use crate::ops::admin::ModeSet;
-use crate::ops::keys::Compact;
-use crate::ops::locks::{NamedLease, Unlock};
-use crate::ops::request::{OnceId, Request};
-use crate::ops::served::RaftLoggedRequest;
-use crate::term::Stamp;
 
 /// Limits the cleanup that one log entry does, so that applying it stays fast. One entry removes at
 /// most this many expired client sessions, or strips the values from at most this many results that

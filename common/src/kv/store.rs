@@ -3,17 +3,17 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::range_watch::KeyMeta;
+use distdb_protocol::value::Value;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use triomphe::ThinArc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::identity::LeaseId;
-use crate::key::Key;
 use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
-use crate::ops::range_watch::KeyMeta;
-use crate::value::Value;
 
 /// The value of a key with its metadata. Both are in one allocation, since there may be millions of
 /// items. The store, history and answers share that allocation.

@@ -26,22 +26,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::access::By;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKinds, Events, KeyMetaChange, WatchEvent, WatchLine};
+use distdb_protocol::ops::{Id, bytes};
+use distdb_protocol::time::{Time, Timers};
+
 use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
 use crate::kv::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
 use crate::kv::watch::groups::{WatchFanOut, WatchFilter, WatchGroups};
 use crate::kv::watch::newest::{UnreadWatchOutput, UnsentWatchKeyQueue};
-use crate::modes::Mode;
-use crate::ops::Id;
-use crate::ops::access::By;
-use crate::ops::bytes;
-use crate::ops::failure::Failure;
-use crate::ops::keys::Selection;
-use crate::ops::span::Span;
-use crate::ops::watching::{EventKinds, Events, KeyMetaChange, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Change, RequestId};
-use crate::time::{Time, Timers};
 
 /// The keys and options of a client's watch.
 #[derive(Debug, Clone)]

@@ -6,22 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::access::{Right, Rules, User, Visible};
+use distdb_protocol::access::{Right, Rules, User, Visible};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::access::{Inquiry, Verdict};
+use distdb_protocol::ops::admin::Purpose;
+use distdb_protocol::ops::cluster::{Explain, Fact};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::needs::{Limited, Need};
+use distdb_protocol::ops::reply::{Lease, Reply};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::watching::{Events, WatchEvent, WatchLine};
+use distdb_protocol::time::Time;
+
 use crate::kv::outcome::{Distrust, Refused};
-use crate::modes::Mode;
 use crate::node::{HostFacts, Node};
-use crate::ops::access::{Inquiry, Verdict};
-use crate::ops::admin::Purpose;
-use crate::ops::cluster::{Explain, Fact};
-use crate::ops::condition::Condition;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::needs::{Limited, Need};
-use crate::ops::reply::{Lease, Reply};
-use crate::ops::request::{Call, Request};
-use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
 use crate::raft_mode::{RaftMode, refused};
-use crate::time::Time;
 
 /// Tracks the unanswered reads and open watches of unprivileged users, so that their answers can be
 /// checked against the access rules that apply when they are sent.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::access::ROLE;
-use crate::identity::NodeId;
+use distdb_protocol::access::ROLE;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::{Time, millis};
+
 use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::node::{HostFacts, Node};
-use crate::ops::cluster::Fact;
 use crate::protocol::Effects;
-use crate::term::Stamp;
-use crate::time::{Time, millis};
 
 /// The maximum number of agents that `explain` lists by name.
 const NAMED_MAX: usize = 100;

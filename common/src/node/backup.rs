@@ -4,6 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::ops::backup::{BackedUp, LastBackup};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::time::{Time, millis};
+
 use crate::backup::{Contents, REVISION_GAP, Source};
 use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
@@ -12,13 +18,8 @@ use crate::kv::journal::Journal;
 use crate::kv::revision_jump::{index_from, revision_after};
 use crate::kv::state::State;
 use crate::node::Node;
-use crate::ops::backup::{BackedUp, LastBackup};
-use crate::ops::failure::Failure;
-use crate::ops::reply::Reply;
 use crate::raft::Raft;
 use crate::raft_mode::snapshot::Snapshot;
-use crate::term::{EntryId, Index, Term};
-use crate::time::{Time, millis};
 
 // A restore must skip more revisions than a recovery from a lost majority does. Suppose a backup is
 // taken, then the cluster is recovered, and later that backup is restored. With a smaller skip, the

@@ -1,10 +1,11 @@
 //! Replies that no single mode can build, such as a list across several modes, or a backup. Each
 //! mode contributes its part, and the node or its driver assembles the reply.
 
-use crate::modes::Mode;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+
 use crate::node::Node;
-use crate::ops::reply::Reply;
-use crate::ops::request::Request;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 use crate::raft::SendTiming;

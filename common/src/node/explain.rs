@@ -1,20 +1,21 @@
 //! Answers `explain`: says whether reads and writes work, lists the facts that an operator would
 //! check, and suggests the next step.
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::{self, Purpose};
+use distdb_protocol::ops::cluster::{Explain, Fact};
+use distdb_protocol::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
-use crate::modes::Mode;
 use crate::node::host_facts::HostFacts;
 use crate::node::recovery_advice::{Findings, RecoveryAdvice};
 use crate::node::syncing::hang_warning;
 use crate::node::{Node, voter_warnings, zones};
-use crate::ops::admin::{self, Purpose};
-use crate::ops::cluster::{Explain, Fact};
-use crate::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
 use crate::raft::Standing;
 use crate::raft::message::WriteStallCause;
 use crate::raft_mode::RaftMode;
-use crate::time::Time;
 
 impl Node {
     /// Answers `explain` from this node's own knowledge, without querying the other members.

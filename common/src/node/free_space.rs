@@ -6,6 +6,8 @@
 use std::io;
 use std::time::Duration;
 
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::node::Node;
 use crate::node::files::Storage;
@@ -14,7 +16,6 @@ use crate::protocol::{Effects, Input, Protocol};
 use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
 use crate::storage::{Disk, FreeSpace};
-use crate::time::Time;
 
 /// How long a measurement of the disk's capacity is reused.
 const CAPACITY_AGE_MAX: Duration = Duration::from_millis(50);

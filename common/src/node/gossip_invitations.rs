@@ -2,20 +2,21 @@
 //! expiry by its own clock. Without a log, the members can't count how often an invitation was
 //! used.
 
+use distdb_protocol::invitation::{Invitation, Invitations, Ticket};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::forming::{SecretList, Secrets};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::trust::{Invite, OpenInvitations, Withdraw, Withdrawn};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::{Time, millis};
+
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
-use crate::invitation::{Invitation, Invitations, Ticket};
 use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::secrets;
 use crate::node::Node;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::forming::{SecretList, Secrets};
-use crate::ops::reply::Reply;
-use crate::ops::trust::{Invite, OpenInvitations, Withdraw, Withdrawn};
 use crate::protocol::{Effects, ReplyFacts};
 use crate::raft_mode::refused;
-use crate::term::Stamp;
-use crate::time::{Time, millis};
 
 impl Node {
     /// Returns the invitations that this node knows: from Raft's state, or from gossip if the

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use crate::time::Time;
+use distdb_protocol::time::Time;
 
 /// Group commit delays the next disk sync only if the last sync took at least this long.
 ///

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::cluster::{Explain, Fact};
+use distdb_protocol::ops::status::PeerStatus;
+
 use crate::cluster::greeting::StorageLimits;
-use crate::identity::NodeName;
-use crate::ops::cluster::{Explain, Fact};
-use crate::ops::status::PeerStatus;
 
 /// What the daemon knows about its files and network links. The default value reports nothing.
 #[derive(Debug, Clone, Default)]

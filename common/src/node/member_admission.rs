@@ -5,19 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::identity::{Keys, NodeId, NodeName};
+use distdb_protocol::invitation::{Denial, Ticket};
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::cluster::capacity;
 use crate::cluster::hello::{Hello, HelloError, Relation};
 use crate::cluster::joining::{Reception, Refusal, Welcome};
-use crate::identity::{Keys, NodeId, NodeName};
-use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Effects, Input, Task};
 use crate::raft_mode::RaftMode;
 use crate::raft_mode::message::Newcomer;
-use crate::time::Time;
 
 impl Node {
     /// Returns whether `node` is a member, a removed member or a stranger. A new member counts as

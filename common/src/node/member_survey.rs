@@ -1,12 +1,13 @@
 //! A node's part in a survey ([`crate::cluster::survey`]), in which `explain` and `recover` ask the
 //! running members what they know about the cluster.
 
+use distdb_protocol::ops::status::MemberProgress;
+
 use crate::cluster::generation::Generation;
 use crate::cluster::members::Member;
 use crate::cluster::recovery::History;
 use crate::cluster::survey::{Knowledge, Survey};
 use crate::node::Node;
-use crate::ops::status::MemberProgress;
 use crate::raft::Raft;
 use crate::raft_mode::snapshot::Snapshot;
 

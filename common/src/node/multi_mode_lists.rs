@@ -1,13 +1,14 @@
 //! Answers a `list` whose keys belong to several modes, by merging one page from each mode.
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Range, at_most};
+use distdb_protocol::ops::reply::{Header, Item, List, Reply, Served};
+
 use crate::kv::page::{LIST_BYTES_MAX, line_bytes};
-use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::bytes::{Base64Bytes, TextBytes};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Range, at_most};
-use crate::ops::reply::{Header, Item, List, Reply, Served};
 use crate::protocol::Answer;
 
 /// The retry delay that a client is given if this node has not yet received all causal writes that
@@ -112,7 +113,7 @@ mod tests {
 
     #[test]
     fn two_pages_become_no_longer_than_one() {
-        let value = crate::value::Value::try_from(vec![b'v'; 1 << 20]).expect("a value");
+        let value = distdb_protocol::value::Value::try_from(vec![b'v'; 1 << 20]).expect("a value");
         let long = |text| {
             let items = vec![Item::new(key(text), Some(value.clone()), 1, 1, 1)];
             List { items, ..list(text, None) }

@@ -7,16 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::cluster::hello::Hello;
 use crate::cluster::probing::{
     HEARTBEAT_MEMBERS_MAX, InboundPeerTrafficKind, OutgoingProbe, Probe, Prober, VERSION,
 };
-use crate::identity::NodeId;
 use crate::node::{Message, Node};
 use crate::protocol::{Effects, Recipients};
 use crate::raft_mode::RaftMode;
-use crate::time::Time;
 use crate::{broadcast, causal, raft, raft_mode};
 
 /// A disk whose syncs take at least this long is reported as slow by `explain`. Liveness probes

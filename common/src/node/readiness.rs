@@ -5,16 +5,17 @@
 
 use std::time::Duration;
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::status::{Check, Health, MemberProgress};
+use distdb_protocol::time::{Time, millis};
+
 use crate::causal::Causal;
-use crate::modes::Mode;
 use crate::node::Node;
 use crate::node::host_facts::HostFacts;
 use crate::node::syncing::hang_warning;
-use crate::ops::reply::Reply;
-use crate::ops::status::{Check, Health, MemberProgress};
 use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
-use crate::time::{Time, millis};
 
 /// Two readiness verdicts: whether a node serves the clients that it has, and whether it should get
 /// new ones. A node that is stalled, or whose disk hangs, may keep its clients but should get no

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::status::{PeerState, PeerStatus, Status};
+
 use crate::cluster::members::Member;
 use crate::cluster::recovery::election_forecast::{ElectionForecast, NodeElectionKnowledge};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
-use crate::identity::{NodeId, NodeName};
 use crate::node::host_facts::HostFacts;
-use crate::ops::cluster::Fact;
-use crate::ops::status::{PeerState, PeerStatus, Status};
 
 /// A member that was last heard within this time may just be restarting, so `explain` advises
 /// waiting rather than a recovery.

@@ -1,21 +1,22 @@
 //! What a node reports about itself and its cluster.
 
-use crate::cluster::greeting::StorageLimits;
-use crate::identity::NodeId;
-use crate::modes::Mode;
-use crate::node::host_facts::HostFacts;
-use crate::node::{Node, zones};
-use crate::ops::admin::Explain;
-use crate::ops::failure::Failure;
-use crate::ops::reply::Reply;
-use crate::ops::status::{
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::Explain;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::status::{
     Check, Hello, Limits, MemberProgress, Members, PeerCredentials, PeerState, Status, Suspicion,
 };
-use crate::ops::urls::{ListedMember, MemberList};
-use crate::ops::{self, line};
+use distdb_protocol::ops::urls::{ListedMember, MemberList};
+use distdb_protocol::ops::{self, line};
+use distdb_protocol::sizes;
+use distdb_protocol::time::Time;
+
+use crate::cluster::greeting::StorageLimits;
+use crate::node::host_facts::HostFacts;
+use crate::node::{Node, zones};
 use crate::raft_mode::RaftMode;
-use crate::sizes;
-use crate::time::Time;
 
 impl Node {
     /// Returns the answer to `hello`. `peer` has the client's credentials, and `has_faults` says

@@ -1,23 +1,24 @@
 //! Routes each request to its mode, and answers the requests that need no mode.
 
-use crate::access::ROLE;
+use distdb_protocol::access::ROLE;
+use distdb_protocol::modes::{Mode, Rule};
+use distdb_protocol::ops::access::{Allow, Disallow};
+use distdb_protocol::ops::admin::Cancel;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Element, Range, Resolve, Selection};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request, unknown};
+use distdb_protocol::ops::served::NodeLocalRequest;
+use distdb_protocol::ops::watching::EventKinds;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
-use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host_facts::HostFacts;
 use crate::node::unsupported_in_mode::{check_key_is_text, check_once, check_value_length};
-use crate::ops::access::{Allow, Disallow};
-use crate::ops::admin::Cancel;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Element, Range, Resolve, Selection};
-use crate::ops::reply::Reply;
-use crate::ops::request::{Call, Request, unknown};
-use crate::ops::served::NodeLocalRequest;
-use crate::ops::watching::EventKinds;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
 use crate::raft_mode::{self, RaftMode};
-use crate::time::Time;
 
 impl Node {
     pub(super) fn on_request(
@@ -52,7 +53,7 @@ impl Node {
 
     /// Returns the replication mode (raft, causal or broadcast) that serves `request`, or the
     /// reason why none can. Returns `None` if the node or the daemon answers the request without a
-    /// mode; see [`crate::ops::served`].
+    /// mode; see [`distdb_protocol::ops::served`].
     fn route(&self, request: &Request) -> Option<Result<Mode, Failure>> {
         use Request as R;
         let has_log = self.raft_mode.is_some();

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::invitation::{Invitation, Ticket, Verifier};
+use distdb_protocol::time::Time;
+
 use crate::cluster::forming::{SECRETS_VERSION, Step};
 use crate::cluster::joining::Refusal;
-use crate::identity::{ClusterId, NodeId, NodeName};
-use crate::invitation::{Invitation, Ticket, Verifier};
 use crate::kv::command::Command;
 use crate::node::Node;
 use crate::protocol::Effects;
-use crate::time::Time;
 
 impl Node {
     /// Sets how long a member must be absent before a node with the cluster secret may take its

@@ -3,19 +3,20 @@
 
 use std::convert::Infallible;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::Term;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::{self, Broadcast, ReplicaWithMembership};
 use crate::causal::{self, Causal};
 use crate::cluster::membership::Membership;
-use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
-use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft;
 use crate::raft_mode::{self, RaftMode};
-use crate::term::Term;
-use crate::time::Time;
 
 impl Node {
     pub(super) fn on_message(

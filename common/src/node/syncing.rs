@@ -19,19 +19,20 @@ mod tests;
 use std::io;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::status::Check;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
-use crate::identity::NodeName;
 use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::status::Check;
 use crate::protocol::held_effects::{
     AwaitedSyncGroup, DurabilityRequirement, EffectsAwaitingSync, FlushSaveMode,
 };
 use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;
-use crate::time::Time;
 
 /// How long after its end a sync still counts as evidence of the disk's speed.
 const SYNC_AGE_MAX: Duration = Duration::from_secs(10);

@@ -1,10 +1,11 @@
 //! Reports causal writes that exist on only one member, and refuses to remove such a member.
 
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::node::Node;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::request::Request;
-use crate::time::Time;
 
 impl Node {
     /// Returns an upper bound on the number of causal writes that only this node has.

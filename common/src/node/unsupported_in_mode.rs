@@ -2,16 +2,17 @@
 
 use std::fmt::Debug;
 
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Read, Selection};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::view::{Action, KeyAccess, Keys};
+
 use crate::causal::Causal;
-use crate::key::Key;
-use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::acks::Acks;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Read, Selection};
-use crate::ops::request::Request;
-use crate::ops::span::Span;
-use crate::ops::view::{Action, KeyAccess, Keys};
 
 impl Node {
     /// Returns the replication mode that serves a read of `key`. `key` may also be a prefix whose
@@ -257,18 +258,19 @@ pub(super) fn check_key_is_text(request: &Request, mode: Mode) -> Result<(), Fai
 pub(super) mod tests {
     use std::time::Duration;
 
+    use distdb_protocol::identity::{ClusterId, NodeId};
+    use distdb_protocol::ops::admin::Sync;
+    use distdb_protocol::ops::keys::{Conflicts, Element, Incr, Put, Resolve};
+    use distdb_protocol::ops::request::Call;
+    use distdb_protocol::time::Time;
+    use distdb_protocol::value::Value;
+
     use super::*;
     use crate::broadcast;
     use crate::config::{Config, Keeping};
-    use crate::identity::{ClusterId, NodeId};
     use crate::node::{Found, Identity, Record};
-    use crate::ops::admin::Sync;
-    use crate::ops::keys::{Conflicts, Element, Incr, Put, Resolve};
-    use crate::ops::request::Call;
     use crate::protocol::{Answer, Effects, Input, Protocol, RequestId};
     use crate::storage::Save;
-    use crate::time::Time;
-    use crate::value::Value;
 
     /// Storage that ignores everything.
     pub(in crate::node) struct NullStorage;

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::time::Time;
+
 use crate::config::Profile;
-use crate::identity::NodeName;
-use crate::ops::cluster::Fact;
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
-use crate::time::Time;
 
 /// Returns the warnings of `explain` about the voters, and about settings that differ between
 /// members.

@@ -8,21 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Reply, Waited};
+use distdb_protocol::ops::status::PeerState;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
-use crate::key::Key;
 use crate::kv::state::State;
 use crate::kv::watch::is_jump;
-use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::Id;
-use crate::ops::condition::Condition;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Header, Reply, Waited};
-use crate::ops::status::PeerState;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::RaftMode;
-use crate::time::Time;
 
 /// The waiting clients and their conditions.
 #[derive(Debug, Default)]

@@ -1,19 +1,20 @@
 //! Starts, feeds and ends watches, whose keys may be in any of the node's modes.
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::{Progress, Progressed, WatchRange};
+use distdb_protocol::ops::reply::{Cancelled, Reply};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKinds, WatchBegun};
+use distdb_protocol::ops::{Id, admin};
+use distdb_protocol::time::Time;
+
 use crate::kv::watch::Watch;
-use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::Selection;
-use crate::ops::range_watch::{Progress, Progressed, WatchRange};
-use crate::ops::reply::{Cancelled, Reply};
-use crate::ops::span::Span;
-use crate::ops::watching::{EventKinds, WatchBegun};
-use crate::ops::{Id, admin};
 use crate::protocol::held_effects::{AwaitedSyncGroup, DurabilityRequirement};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::{compacted, refused};
-use crate::time::Time;
 
 impl Node {
     /// Starts a watch. In raft mode, it may start from a future revision, or from any that is still

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::identity::NodeName;
-use crate::ops::cluster::Fact;
-use crate::ops::placement::ZoneStatus;
-use crate::ops::status::{MemberProgress, Status};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::placement::ZoneStatus;
+use distdb_protocol::ops::status::{MemberProgress, Status};
+
 use crate::raft::configuration::Configuration;
 
 /// Lists the zones with their members and voters, sorted by name. The list is empty if no member

@@ -1,10 +1,10 @@
 //! Events of broadcast mode that trace validation needs, but that are too frequent or too minor for
 //! a log. They are emitted only if the node is traced.
 
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::key::Key;
 use serde::Serialize;
 
-use crate::identity::{Incarnation, NodeId};
-use crate::key::Key;
 use crate::observe::Event;
 
 /// A trace event of broadcast mode: an action within a step, or the node's state after the step.

@@ -5,11 +5,11 @@ mod detail;
 
 pub use detail::{Arrival, Basis, CausalDetail, KeyDots, Made, Redone};
 
+use distdb_protocol::clock::Dot;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 use serde::Serialize;
 
-use crate::clock::Dot;
-use crate::identity::NodeId;
-use crate::key::Key;
 use crate::observe::Event;
 
 /// An event of causal mode.

@@ -1,11 +1,11 @@
 //! Events of raft mode that only a trace needs, because they are too frequent or too long for a
 //! log. They are emitted only if [`crate::config::Config::is_traced`].
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::EntryId;
 use serde::Serialize;
 
-use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::term::EntryId;
 
 /// A trace event of raft mode. It reports an action that the node took while handling an input, or
 /// the node's state afterwards.

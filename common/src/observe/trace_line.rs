@@ -4,9 +4,9 @@
 //! own order. Every cause then precedes its effect (Lamport 1978). A process begins with `Start`.
 //! If it crashed, the next line of its node is another `Start`.
 
+use distdb_protocol::identity::{NodeId, NodeName};
 use serde::Serialize;
 
-use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
 
 /// An event, with the Lamport clock at which it happened.

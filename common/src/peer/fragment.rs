@@ -1,7 +1,7 @@
 //! Splits long frames into fragments, so that short messages can pass between them on a slow link.
 //!
-//! The payload of a [`Kind::Fragment`] is one byte, which is 1 in the last fragment and otherwise 0,
-//! and then the next bytes of the long frame. A link carries one fragmented frame at a time.
+//! The payload of a [`Kind::Fragment`] is one byte, which is 1 in the last fragment and otherwise
+//! 0, and then the next bytes of the long frame. A link carries one fragmented frame at a time.
 //!
 //! An interrupted transfer is not resumed. A new leader or feeder (a member that relays the log to
 //! an observer) sends an unfinished entry from its start, as does the leader when it promotes an
@@ -11,8 +11,9 @@
 //! runs that version, the value can stall the member. A former leader of that version can delay an
 //! election until its queued messages have arrived.
 
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
+
 use crate::peer::frame::{self, FrameError, Kind, LENGTH_BYTES};
-use crate::sizes::FRAME_BYTES_MAX;
 
 /// The first version of the peer protocol that supports fragments.
 pub const SINCE_PROTOCOL: u32 = 2;

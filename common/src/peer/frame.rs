@@ -1,11 +1,10 @@
 //! The frames of the peer protocol: `u32 length, u32 crc, u8 version, u8 kind, payload`. Numbers
 //! are little-endian. The length and the CRC-32 each cover everything that follows them.
 
+use distdb_protocol::ops::backup::LastBackup;
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::ops::backup::LastBackup;
-use crate::sizes::FRAME_BYTES_MAX;
 
 /// The version of the frames' layout.
 const VERSION: u8 = 1;
@@ -38,7 +37,7 @@ pub enum Kind {
     Decision = 5,
     /// A node's request to join the cluster: a [`crate::cluster::joining::Application`] in JSON.
     Application = 6,
-    /// A node's diagnostics, for a bug report: a [`crate::ops::cluster::Report`] in JSON.
+    /// A node's diagnostics, for a bug report: a [`distdb_protocol::ops::cluster::Report`] in JSON.
     Report = 7,
     /// A part of a long frame; see [`crate::peer::fragment`].
     Fragment = 8,

@@ -1,9 +1,10 @@
 //! Replies that the driver builds, because they need secrets or threads, which the core lacks.
 
-use crate::identity::InvitationId;
-use crate::ops::backup::{Backup, BackupPiece};
-use crate::ops::reply::{Header, Reply};
-use crate::ops::trust::Invited;
+use distdb_protocol::identity::InvitationId;
+use distdb_protocol::ops::backup::{Backup, BackupPiece};
+use distdb_protocol::ops::reply::{Header, Reply};
+use distdb_protocol::ops::trust::Invited;
+
 use crate::protocol::RequestId;
 
 /// A request that has succeeded, but whose reply the daemon or simulator must build. An invitation

@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::sizes::LISTS_MAX;
+
 use crate::cluster::membership::Membership;
-use crate::identity::NodeId;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::Reply;
 use crate::protocol::{Answer, Delegated, Effects, Outbox, Protocol, Recipients, RequestId};
-use crate::sizes::LISTS_MAX;
 
 /// The limit on the peer messages that are held back until one disk sync completes, and likewise on
 /// the answers to clients. Only a hanging disk reaches it. Further messages are then dropped, as on
@@ -317,9 +318,10 @@ impl<P: Protocol> Outbox<P> {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::ops::watching::WatchLine;
+
     use super::*;
     use crate::node::Node;
-    use crate::ops::watching::WatchLine;
 
     #[test]
     fn early_answers_leave_first_whichever_list_is_longer() {

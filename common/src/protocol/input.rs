@@ -1,13 +1,14 @@
 //! The inputs of a protocol.
 
+use distdb_protocol::identity::{NodeId, PublicKey};
+use distdb_protocol::invitation::Ticket;
+use distdb_protocol::ops::backup::LastBackup;
+use distdb_protocol::ops::request::Call;
+
 use crate::cluster::enrolment::AgentEnrolRequest;
 use crate::cluster::forming::Step;
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;
-use crate::identity::{NodeId, PublicKey};
-use crate::invitation::Ticket;
-use crate::ops::backup::LastBackup;
-use crate::ops::request::Call;
 use crate::protocol::{Group, RequestId};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use distdb_protocol::time::Time;
+
 use crate::protocol::RequestId;
-use crate::time::Time;
 
 /// The number of waiting requests that each client connection is always allowed, even when the
 /// limit for all connections together is reached.

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::recovery::election_forecast::RaftConfigMembers;
-use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
 use crate::raft::progress::ReplicationPace;
 use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// How long a leader reports that a member has lost acknowledged entries. The member soon has them
 /// again, but an operator must still learn of the loss.

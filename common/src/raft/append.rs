@@ -1,15 +1,16 @@
 //! A follower's side of replication (Raft §5.3), and the rule by which a non-voter gets committed
 //! entries from a member other than the leader.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index, Match, Term};
+use distdb_protocol::time::Time;
+
 use crate::observe::Event;
 use crate::raft::free_space::{APPEND_BYTES_MAX, cost};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, SendTiming};
-use crate::term::{EntryId, Index, Match, Term};
-use crate::time::Time;
 
 /// A response to AppendEntries that this follower has yet to send to the current leader, typically
 /// because the entries are not on its disk yet.

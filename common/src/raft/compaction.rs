@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Task;
 use crate::raft::configuration::{Configuration, Configurations};
@@ -14,8 +17,6 @@ use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, is_due, is_passed};
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// After a failed transfer, a snapshot is sent again after this many heartbeats. The pause doubles
 /// with each failure.
@@ -443,10 +444,11 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::term::Term;
+
     use super::*;
     use crate::protocol::{Effects, Input, Protocol};
     use crate::raft::tests::{append, recover, voters_up_to};
-    use crate::term::Term;
 
     /// D4: a member whose disk has no space for a snapshot refuses it only at the end of the
     /// transfer, and the disk may stay full for long.

@@ -4,18 +4,18 @@ mod placement;
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
+use distdb_protocol::sizes::ITEM_BYTES_MAX;
+use distdb_protocol::term::Index;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::capacity;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::config::{Profile, VotingSettings};
-use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::raft::configuration::placement::{
     ConfigVersionAndPlacement, PROFILE_BYTES, VOTING_BYTES, VoterPlacement,
 };
-use crate::sizes::ITEM_BYTES_MAX;
-use crate::term::Index;
 
 /// The most members that a cluster can have, counting voters, learners and observers. Cluster
 /// version 1 allows fewer; see [`capacity`].

@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::{Time, millis};
+
 use crate::observe::Event;
 use crate::raft::configuration::Configuration;
 use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
 use crate::storage::FreeSpace;
-use crate::term::Index;
-use crate::time::{Time, millis};
 
 /// A leader whose disk stores entries within this time never transfers leadership because of its
 /// speed.

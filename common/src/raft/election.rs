@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{Ballot, EntryId, Index, Term};
+use distdb_protocol::time::{Time, micros};
 use rand_chacha::rand_core::Rng;
 
 use crate::cluster::hello::PROTOCOL;
-use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
 use crate::raft::disk_latency::LeaderDiskLatency;
@@ -18,8 +20,6 @@ use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::replication::send;
 use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, Standing};
-use crate::term::{Ballot, EntryId, Index, Term};
-use crate::time::{Time, micros};
 
 /// The longest election timeout of a node that is waiting to shut down and has no leader, as after
 /// a failed leadership transfer. The node may be waiting for a leader to promote another voter in

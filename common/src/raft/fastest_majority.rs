@@ -8,10 +8,11 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::raft::progress::ReplicationPace;
 use crate::raft::{Raft, RaftRole, RaftTimer};
-use crate::time::Time;
 
 /// How many messages the leader sends to one member between two heartbeats before it starts to
 /// batch that member's entries. The fastest majority of voters is exempt, because commits wait for

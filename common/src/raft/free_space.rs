@@ -15,17 +15,18 @@
 
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::SNAPSHOT_TIME;
+use distdb_protocol::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::observe::Event;
-use crate::ops::failure::SNAPSHOT_TIME;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Log};
 use crate::raft::progress::FollowerProgress;
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
-use crate::term::Index;
-use crate::time::Time;
 
 /// The most bytes of log entries in one AppendEntries message. A larger entry is sent alone, and
 /// still fits into one network frame.

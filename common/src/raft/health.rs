@@ -24,10 +24,13 @@ pub(crate) use catch_up::{ApplyStatus, HANG_TIME};
 
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::Hello;
-use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::raft::free_space::cost;
@@ -37,8 +40,6 @@ use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{HealthReport, Impairments, Message, WriteStallCause};
 use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// The cluster version that introduced health reports, and the other messages that deal with
 /// lagging members.

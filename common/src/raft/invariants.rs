@@ -2,9 +2,10 @@
 //! runs none of these checks. The simulator covers the invariants that involve messages or other
 //! nodes.
 
+use distdb_protocol::term::Index;
+
 use crate::raft::log::Payload;
 use crate::raft::{Raft, RaftRole};
-use crate::term::Index;
 
 impl Raft {
     /// Panics if an invariant is broken. This reads the whole log in memory, so it is meant for the

@@ -1,15 +1,16 @@
 //! Transfer of leadership (thesis §3.10): the target is brought up to date, and then asked to begin
 //! an election at once. Raft mode holds proposals back meanwhile.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{Ballot, Index, Term};
+use distdb_protocol::time::Time;
+
 use crate::observe::Event;
 use crate::raft::disk_latency::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
 use crate::raft::message::Message;
 use crate::raft::progress::FollowerProgress;
 use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
-use crate::term::{Ballot, Index, Term};
-use crate::time::Time;
 
 /// A leadership transfer gets extra time for a slow target: this number times the target's latency
 /// for storing an entry. The target must sync the last entries, and then its own vote, before it

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use distdb_protocol::term::{EntryId, Index, Stamp, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::raft::configuration::Configuration;
-use crate::term::{EntryId, Index, Stamp, Term};
 
 /// An entry of the Raft log. Its index is not stored, but follows from its position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

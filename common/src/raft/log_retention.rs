@@ -12,11 +12,12 @@
 //!
 //! The log on the disk is truncated as usual. None of this affects safety.
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::Index;
+
 use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
-use crate::term::Index;
 
 /// Limits how outdated a snapshot may be when it is sent to a lagging member. The leader takes a
 /// fresh one instead only if the entries applied since exceed `snapshot size / OLD_SNAPSHOT_PARTS`

@@ -3,7 +3,10 @@
 //! A new node is first a learner ([`crate::cluster::joining`]). The autopilot promotes it once it
 //! has caught up (thesis §4.2.1).
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::observe::Event;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
@@ -12,8 +15,6 @@ use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, Standing};
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// The reason why the members can't be changed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::placement::read_zone;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::sizes::ENTRY_BYTES_MAX;
+use distdb_protocol::term::{Ballot, EntryId, Index, Match, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Profile, VotingSettings};
-use crate::identity::NodeId;
-use crate::ops::placement::read_zone;
-use crate::ops::status::MemberProgress;
 use crate::raft::log::Entry;
-use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::FreeSpace;
-use crate::term::{Ballot, EntryId, Index, Match, Term};
 
 /// The limit for terms and indexes in messages. No cluster gets this far, so higher numbers come
 /// only from faulty peers (R25).

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
+use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::time::Time;
+
 use crate::observe::RaftEvent;
 use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::raft::record::{Record, Tail};
 use crate::raft::{Effects, Raft, RaftRole, SendTiming, Standing};
-use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
-use crate::term::{EntryId, Index, Term};
-use crate::time::Time;
 
 /// After a slow sync of its vote, a node extends its election timer, so that voters with slow disks
 /// have time to answer. This caps the extension, in election timeouts.

@@ -19,8 +19,11 @@ mod profiles;
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::term::Index;
+use distdb_protocol::time::{Time, millis};
+
 use crate::config::Policy;
-use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
 use crate::raft::autopilot::absences::AbsenceClocks;
 use crate::raft::autopilot::probation::Probations;
@@ -30,8 +33,6 @@ use crate::raft::autopilot::{Decision, Step, decide, successors_in_time};
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::placement::profiles::ProfileExchange;
 use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
-use crate::term::Index;
-use crate::time::{Time, millis};
 
 /// How long members get to store a test entry, with which the leader checks their disks before it
 /// changes the voters. After this time, the test is repeated with a newer entry.

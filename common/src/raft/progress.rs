@@ -2,15 +2,16 @@
 
 use std::collections::VecDeque;
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::disk_latency::AckLatency;
 use crate::raft::log::Log;
 use crate::raft::observers::feed_status::ObserverFeedStatus;
 use crate::raft::receive_rate::ReceiveRateMeter;
 use crate::storage::FreeSpace;
-use crate::term::Index;
-use crate::time::Time;
 
 /// The most bytes of entries in flight to one member. This is enough to keep a link busy until the
 /// answers arrive, and limits how much of the leader's memory a slow member takes.

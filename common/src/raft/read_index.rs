@@ -12,9 +12,10 @@
 //! those reads, the request proves as much as the member's acknowledgement of a round. So with
 //! three voters, a follower's reads need no round.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Index;
+
 use crate::raft::{Raft, RaftRole};
-use crate::term::Index;
 
 /// Numbers a leader's heartbeat rounds. In each round, the leader sends a message to the members,
 /// and they acknowledge its number.

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::{Time, millis};
+
 use crate::raft::{Raft, RaftRole};
-use crate::time::{Time, millis};
 
 /// A member's receive rate and the cluster's write rate are averaged over at least this time, to
 /// even out disk syncs and bursts.

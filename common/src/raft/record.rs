@@ -1,10 +1,10 @@
 //! The records that Raft adds to the write-ahead log, one for each batch.
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index, Term};
 use serde::{Deserialize, Serialize};
 
-use crate::identity::NodeId;
 use crate::raft::log::{Entry, Log};
-use crate::term::{EntryId, Index, Term};
 
 /// One Raft record in the write-ahead log: a change of the persistent state (Raft Figure 2). Term,
 /// vote and commit index are always included, so the newest record is enough to restore them.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::time::{Time, Timers};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
@@ -16,8 +18,6 @@ use crate::raft::record::Record;
 use crate::raft::state_comparison::{Machine, StateHashCheckpoints};
 use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
-use crate::term::{EntryId, Index, Term};
-use crate::time::{Time, Timers};
 
 /// Why a node can't restart from its disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

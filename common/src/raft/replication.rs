@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::{EntryId, Index, Match, Stamp};
+use distdb_protocol::time::Time;
 
-use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::raft::free_space::{cost, entries_for};
@@ -15,8 +17,6 @@ use crate::raft::message::{Append, Appended, Message};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::slow_link_liveness::STILL_RECEIVING;
 use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, trace};
-use crate::term::{EntryId, Index, Match, Stamp};
-use crate::time::Time;
 
 /// How long the leader may wait before it sends a new commit index to the followers. Under load,
 /// new entries come within this time and carry the index along, so it needs no message of its own.

@@ -6,11 +6,12 @@
 //! Without that, the followers of a former leader would refuse all votes until the message had
 //! arrived.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{Index, Match, Term};
+use distdb_protocol::time::Time;
+
 use crate::raft::message::{Appended, Message, NUMBER_MAX};
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::term::{Index, Match, Term};
-use crate::time::Time;
 
 /// A special match index with which a follower tells the leader: "I am alive, but still receiving a
 /// long message." No real log gets this long. Older leaders ignore it, like any match index beyond

@@ -3,14 +3,15 @@
 
 use std::collections::VecDeque;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::PROTOCOL;
-use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Entry;
 use crate::raft::message::Message;
 use crate::raft::{Effects, Raft, RaftRole, SendTiming, Standing};
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// The state's hash is recorded as a checkpoint at each log index that is a multiple of this
 /// number.

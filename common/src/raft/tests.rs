@@ -16,12 +16,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::identity::{ClusterId, Incarnation, NodeName};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{Ballot, EntryId, Match, Stamp};
 
 use super::*;
 use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
 use crate::config::Keeping;
-use crate::identity::{ClusterId, Incarnation, NodeName};
-use crate::modes::Mode;
 use crate::node;
 use crate::observe::Event;
 use crate::peer::frame;
@@ -32,7 +33,6 @@ use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended};
 use crate::raft::record::Tail;
 use crate::storage::Save;
-use crate::term::{Ballot, EntryId, Match, Stamp};
 
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const ELECTION: Duration = Duration::from_millis(500);

@@ -1,11 +1,12 @@
 //! Builds the trace events that `spec/TraceRaft.tla` checks against the specification.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{Index, Match};
+
 use crate::observe::{Held, RaftEvent};
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Appended};
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::term::{Index, Match};
 
 impl Raft {
     /// Records an event if tracing is enabled. Otherwise `event` is never called.

@@ -18,18 +18,19 @@
 //!
 //! - Departures are not saved. After a restart, a node knows only the last renewal of an agent that
 //!   was already away.
-//! - Rule 4 misses the agents that move to a member after it was cut off, and a node forgets it when
-//!   it restarts. To close that gap, one silent member would have to block all replacements.
+//! - Rule 4 misses the agents that move to a member after it was cut off, and a node forgets it
+//!   when it restarts. To close that gap, one silent member would have to block all replacements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::agents::{AgentCounts, AgentPage};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::{Time, millis};
+
 use crate::kv::agents::{AgentEnrolRequest, Agents};
-use crate::ops::agents::{AgentCounts, AgentPage};
 use crate::raft::Raft;
-use crate::term::Stamp;
-use crate::time::{Time, millis};
 
 /// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.
 const SINCE_VERSION: u32 = 4;

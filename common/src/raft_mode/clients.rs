@@ -27,17 +27,18 @@ pub(super) use lock_waiters::is_granted;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Reply, Served, Unlocked};
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::time::Time;
 
-use crate::identity::NodeId;
 use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::session;
-use crate::ops::Id;
-use crate::ops::cluster::Transferred;
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Reply, Served, Unlocked};
-use crate::ops::request::Call;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
 use crate::raft_mode::clients::forwarding::ForwardedRequests;
@@ -56,7 +57,6 @@ use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::{LeaderRequestWork, ReadFreshness, RequestDispatch};
 use crate::raft_mode::responder::RaftResponder;
-use crate::time::Time;
 
 /// The unanswered requests of this node's clients. This type never modifies the replica.
 ///

@@ -13,9 +13,10 @@
 
 use std::time::Duration;
 
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::{Time, millis};
+
 use crate::config::Config;
-use crate::term::Stamp;
-use crate::time::{Time, millis};
 
 /// How long a node may make no progress before it counts as stalled, which stops leases from
 /// ageing. It is long enough that a merely slow disk does not prolong leases.

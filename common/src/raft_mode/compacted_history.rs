@@ -12,9 +12,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use distdb_protocol::time::Time;
+
 use crate::kv::state::State;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
-use crate::time::Time;
 
 /// After a compaction, running watches and lists can still read the removed history from a copy in
 /// memory. This is how long that copy is kept at most. A reader that needs longer is too slow to

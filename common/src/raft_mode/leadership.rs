@@ -17,14 +17,16 @@ mod read_rounds;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::time::Time;
 
 use crate::cluster::joining::Refusal;
-use crate::identity::NodeId;
 use crate::kv::command::{Command, Origin};
 use crate::kv::outcome::Outcome;
 use crate::observe::Event;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Entry;
@@ -50,8 +52,6 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::LeaderRequestWork;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::storage::MAINTENANCE_BYTES;
-use crate::term::{EntryId, Index, Term};
-use crate::time::Time;
 
 /// Everything that a node tracks to serve requests as the Raft leader. Its pending proposals are
 /// kept after it steps down, because the next leader may still commit them.

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::LeaseId;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::time::{Time, millis};
+
 use crate::kv::lease::Leases;
 use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
-use crate::time::{Time, millis};
 
 /// This node's record of when each lease was last renewed, for the leases whose renewals bypass the
 /// Raft log. The times are monotonic, minus the periods in which this node was stalled.

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use distdb_protocol::identity::{LeaseId, NodeId, NodeName, PublicKey};
+use distdb_protocol::invitation::Ticket;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::cluster::{MemberChanged, Settings};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::placement::{PreferredZone, Pruned};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::{Index, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::is_address;
 use crate::cluster::joining::Refusal;
-use crate::identity::{LeaseId, NodeId, NodeName, PublicKey};
-use crate::invitation::Ticket;
-use crate::key::Key;
 use crate::kv::agents::AgentEnrolRequest;
 use crate::kv::outcome::Outcome;
-use crate::ops::cluster::{MemberChanged, Settings};
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::placement::{PreferredZone, Pruned};
-use crate::ops::request::Request;
 use crate::raft;
 use crate::raft::message::NUMBER_MAX;
-use crate::term::{Index, Term};
 
 /// The maximum length of the reason in a `JoinRefused` message.
 const REASON_BYTES_MAX: usize = 1_024;

@@ -1,7 +1,8 @@
 //! Results that raft mode hands to the node or its driver, which builds the final reply from them.
 
-use crate::ops::keys::Range;
-use crate::ops::reply::{Header, List};
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{Header, List};
+
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 

@@ -1,16 +1,17 @@
 //! What a read asks for, and whether the state can answer it yet.
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::change::Stage;
+use distdb_protocol::ops::cluster::Modes;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::locks::Leader;
+use distdb_protocol::ops::reply::{Lease, Reply};
+use distdb_protocol::ops::request::Request;
+
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
-use crate::modes::change::Stage;
-use crate::ops::cluster::Modes;
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::locks::Leader;
-use crate::ops::reply::{Lease, Reply};
-use crate::ops::request::Request;
 use crate::raft_mode::failures::{awaits, has_keys};
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;

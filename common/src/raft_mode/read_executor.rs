@@ -7,10 +7,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Reply};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::Time;
+
 use crate::kv::state::{CachedSortedScan, State};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Header, Reply};
-use crate::ops::request::Request;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 use crate::raft_mode::Effects;
@@ -23,8 +26,6 @@ use crate::raft_mode::refused_commands::refused;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::RaftResponder;
 use crate::raft_mode::state_reads::{as_scan, look_up};
-use crate::term::Stamp;
-use crate::time::Time;
 
 /// The most reads that run as background jobs at once. Each client connection may run only one, so
 /// that it can't delay the reads of other connections.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+
 use crate::kv::command::Proposal;
 use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::keys::Selection;
 use crate::raft_mode::compacted;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 

@@ -1,11 +1,12 @@
 //! Decides which writes overtake those that a busy leader holds back: the renewals of leases and of
 //! agents' enrolments. They are short, and a delay would cost a live holder its lease.
 
-use crate::identity::LeaseId;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
+
 use crate::kv::command::{Command, Proposal};
-use crate::ops::request::Request;
 use crate::raft_mode::replica::Replica;
-use crate::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
 
 /// The size limit for a command to be recognized as a lease renewal; longer commands are not even
 /// decoded. A renewal holds little more than the names of a user and a node.

@@ -6,23 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::access::Rules;
+use distdb_protocol::identity::{LeaseId, NodeId, NodeName};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Served};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::version::VersionGatedFeature;
+use distdb_protocol::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
+use distdb_protocol::term::{EntryId, Index, Stamp};
+use distdb_protocol::time::Time;
 
-use crate::access::Rules;
 use crate::cluster::greeting::StorageLimits;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::upgrade::UpgradeReadiness;
 use crate::config::Config;
-use crate::identity::{LeaseId, NodeId, NodeName};
 use crate::kv::command::Proposal;
 use crate::kv::journal::Journal;
 use crate::kv::outcome::Outcome;
 use crate::kv::state::{Applied, State};
-use crate::modes::Mode;
 use crate::observe::Event;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Header, Served};
-use crate::ops::request::Request;
-use crate::ops::version::VersionGatedFeature;
 use crate::protocol::{self, Task};
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
@@ -34,9 +37,6 @@ use crate::raft_mode::compacted_history::HistoryRetention;
 use crate::raft_mode::lease_renewals::LeaseRenewalTimes;
 use crate::raft_mode::message::{LeasePoll, Message};
 use crate::raft_mode::snapshot::Snapshot;
-use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
-use crate::term::{EntryId, Index, Stamp};
-use crate::time::Time;
 
 /// The Raft instance, and the state that results from applying its committed entries.
 ///

@@ -1,18 +1,18 @@
 //! Classifies a request by how it is executed: as a log entry, as a read, or by the leader itself.
 
 use bytes::Bytes;
+use distdb_protocol::access::Rules;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::request::{Call, Kind, Request};
+use distdb_protocol::sizes::ENTRY_BYTES_MAX;
 
-use crate::access::Rules;
-use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::keys::Read;
-use crate::ops::request::{Call, Kind, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::query::StateQuery;
-use crate::sizes::ENTRY_BYTES_MAX;
 
 /// How a client's request is executed.
 #[derive(Debug)]

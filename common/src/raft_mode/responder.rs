@@ -1,8 +1,9 @@
 //! Delivers the outcome of a request to its requester.
 
-use crate::identity::NodeId;
-use crate::ops::failure::Failure;
-use crate::ops::reply::{Header, Reply};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Header, Reply};
+
 use crate::protocol::{Answer, Recipients, RequestId};
 use crate::raft::SendTiming;
 use crate::raft_mode::Effects;

@@ -3,15 +3,15 @@
 
 use std::io::Read;
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::EntryId;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::state::State;
 use crate::kv::state::part::{self, Assembly};
-use crate::modes::Mode;
 use crate::raft::configuration::Configuration;
 use crate::raft::message::NUMBER_MAX;
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
-use crate::term::EntryId;
 
 /// The replicated state and the membership after one log entry (Raft §7). Cloning it is cheap.
 #[derive(Debug, Clone)]
@@ -78,12 +78,13 @@ impl Content for Snapshot {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::identity::NodeId;
+    use distdb_protocol::key::Key;
+    use distdb_protocol::term::Index;
+
     use super::*;
-    use crate::identity::NodeId;
-    use crate::key::Key;
     use crate::kv::state::part::Part;
     use crate::kv::store::Writing;
-    use crate::term::Index;
 
     /// R25: a snapshot's index must leave room for later entries.
     #[test]

@@ -3,31 +3,34 @@
 use std::num::NonZeroU64;
 use std::ops::Bound;
 
-use crate::access::Actor;
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::access::{AccessRules, By};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::agents::{InvitationList, ListedInvitation};
+use distdb_protocol::ops::bytes::{self, ESCAPE_BYTES};
+use distdb_protocol::ops::cluster::Modes;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::forming::SecretList;
+use distdb_protocol::ops::keys::{Diff, Get, History, Moment, Range, at_most};
+use distdb_protocol::ops::locks::{Leader, LeaseList, LeaseShow, Sharing};
+use distdb_protocol::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
+use distdb_protocol::ops::request::{Request, unknown};
+use distdb_protocol::ops::scan::Scan;
+use distdb_protocol::ops::served::RaftReadRequest;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::trust::OpenInvitations;
+use distdb_protocol::sizes::{
+    ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX,
+};
+use distdb_protocol::term::Stamp;
+
 use crate::kv::page::{PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
 use crate::kv::state::State;
 use crate::kv::{lease, store};
-use crate::ops::access::{AccessRules, By};
-use crate::ops::admin::ModeSet;
-use crate::ops::agents::{InvitationList, ListedInvitation};
-use crate::ops::bytes::{self, ESCAPE_BYTES};
-use crate::ops::cluster::Modes;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::forming::SecretList;
-use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
-use crate::ops::locks::{Leader, LeaseList, LeaseShow, Sharing};
-use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
-use crate::ops::request::{Request, unknown};
-use crate::ops::scan::Scan;
-use crate::ops::served::RaftReadRequest;
-use crate::ops::span::Span;
-use crate::ops::trust::OpenInvitations;
 use crate::protocol::ReplyFacts;
 use crate::raft_mode::refused_commands::refused;
-use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
-use crate::term::Stamp;
 
 pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<Reply, Failure> {
     Ok(match RaftReadRequest::of(request).ok_or_else(|| unknown(request.name()))? {

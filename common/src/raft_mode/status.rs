@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::{Mode, ModeRow};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Header, Served};
+use distdb_protocol::ops::status::{HistoryLimits, RaftStatus, Status};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::{Time, millis};
+
 use crate::cluster::greeting::StorageLimits;
 use crate::cluster::hello::PROTOCOL;
-use crate::identity::NodeId;
-use crate::modes::{Mode, ModeRow};
-use crate::ops::failure::Failure;
-use crate::ops::reply::{Header, Served};
-use crate::ops::status::{HistoryLimits, RaftStatus, Status};
 use crate::raft::message::WriteStallCause;
 use crate::raft::{ApplyStatus, Standing};
 use crate::raft_mode::RaftMode;
 use crate::storage::FreeSpace;
-use crate::term::Stamp;
-use crate::time::{Time, millis};
 
 impl RaftMode {
     /// Checks that this node may serve requests.

@@ -21,15 +21,18 @@ mod write_order;
 
 use std::time::Duration;
 
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::{ModeSet, TransferLeader};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::term::{EntryId, Index, Match, Term};
+use distdb_protocol::value::Value;
+
 use super::*;
 use crate::config::Keeping;
-use crate::key::Key;
-use crate::modes::Mode;
 use crate::node;
-use crate::ops::admin::{ModeSet, TransferLeader};
-use crate::ops::keys::Read;
-use crate::ops::reply::Reply;
-use crate::ops::request::{Call, Request, RequestTag};
 use crate::protocol::{Answer, Outbox, RequestId, Task};
 use crate::raft::configuration::Change;
 use crate::raft::log::{Entry, Payload};
@@ -38,8 +41,6 @@ use crate::raft::tests::{
     ELECTION, HEARTBEAT, MemoryDisk, TestCluster, TestMember, append, appended, name, voters_up_to,
 };
 use crate::storage::FreeSpace;
-use crate::term::{EntryId, Index, Match, Term};
-use crate::value::Value;
 
 type Cluster = TestCluster<RaftMode>;
 

@@ -6,10 +6,10 @@
 
 use std::io::{self, Read};
 
+use distdb_protocol::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use crate::storage::header;
 use crate::storage::{FreeSpace, Owner, StorageCorruption};
 

@@ -20,10 +20,10 @@ mod tests;
 use std::collections::VecDeque;
 use std::io;
 
+use distdb_protocol::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use postcard::ser_flavors::Size;
 use serde::Serialize;
 
-use crate::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use crate::storage::extent::{SnapshotCoverage, WalIndexCoverage};
 use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, WalSegmentIdentity};
 use crate::storage::header::{self, HEADER_BYTES, StorageFileFormat};

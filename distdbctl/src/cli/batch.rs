@@ -5,7 +5,7 @@ mod prefix_checker;
 mod script;
 mod words;
 
-use common::ops::failure::Applied;
+use distdb_protocol::ops::failure::Applied;
 use serde::de::IgnoredAny;
 
 use crate::cli::batch::prefix_checker::BatchPrefixChecker;

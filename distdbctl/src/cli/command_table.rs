@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::ops::metrics::Metrics;
-use common::ops::request::Request;
+use distdb_protocol::ops::metrics::Metrics;
+use distdb_protocol::ops::request::Request;
 
 use crate::cmd::cluster::access::{self, AccessCommand};
 use crate::cmd::cluster::backup::flags::BackupArgs;

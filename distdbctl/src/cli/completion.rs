@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
-use common::ops::keys::{Range, Read};
-use common::ops::reply::List;
-use common::ops::request::{Call, OPERATION_NAMES, Request};
-use common::ops::status::Members;
+use distdb_protocol::ops::keys::{Range, Read};
+use distdb_protocol::ops::reply::List;
+use distdb_protocol::ops::request::{Call, OPERATION_NAMES, Request};
+use distdb_protocol::ops::status::Members;
 use serde::de::DeserializeOwned;
 
 use crate::cli::args::CliArgs;

@@ -1,6 +1,6 @@
 //! Calls the code of the command that was parsed.
 
-use common::ops::failure::ErrorCode;
+use distdb_protocol::ops::failure::ErrorCode;
 
 use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;

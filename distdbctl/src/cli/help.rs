@@ -5,7 +5,7 @@ pub(crate) mod pages;
 use std::fs;
 use std::path::Path;
 
-use common::ops::PROTOCOL;
+use distdb_protocol::ops::PROTOCOL;
 use serde::Serialize;
 
 use crate::cli::command_table::HelpArgs;

@@ -1,21 +1,21 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command runs as typed, unless it would then silently do nothing useful. A warning is considered
-//! only if the argument itself looks suspicious, so ordinary commands send no extra request. The
-//! node's local data must then confirm the suspicion, because keys may contain a `*` or end with a
-//! slash. If the node is unreachable, there is no warning. Signs that also occur in ordinary
-//! commands count only on a terminal.
+//! The command runs as typed, unless it would then silently do nothing useful. A warning is
+//! considered only if the argument itself looks suspicious, so ordinary commands send no extra
+//! request. The node's local data must then confirm the suspicion, because keys may contain a `*`
+//! or end with a slash. If the node is unreachable, there is no warning. Signs that also occur in
+//! ordinary commands count only on a terminal.
 
 mod rules;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
-use common::key::Key;
-use common::ops::keys::{Range, Read};
-use common::ops::reply::{Get, List};
-use common::ops::request::{Call, Request};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::{Range, Read};
+use distdb_protocol::ops::reply::{Get, List};
+use distdb_protocol::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use common::key::{Key, KeyError};
-use common::modes::Mode;
-use common::ops::failure::{ErrorCode, Failure};
-use common::value::Value;
+use distdb_protocol::key::{Key, KeyError};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::value::Value;
 
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::term::error::CliError;
@@ -159,8 +159,8 @@ impl ImportEntries {
         added.map_err(|error| error.with_hint("--partial leaves out such keys"))
     }
 
-    /// Handles a key that had a lease, but whose TTL the input does not give. Stored, it would never
-    /// expire, so it fails the import, or is skipped with `--partial`.
+    /// Handles a key that had a lease, but whose TTL the input does not give. Stored, it would
+    /// never expire, so it fails the import, or is skipped with `--partial`.
     pub(crate) fn leave_out_leased(&mut self, line: u64, key: &str) -> Result<(), CliError> {
         if self.is_partial {
             self.remarks.add(ImportWarning::Lease, key);

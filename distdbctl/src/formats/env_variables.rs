@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args as ClapArgs;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::formats::excerpt;
 use crate::term::error::CliError;
@@ -82,8 +82,8 @@ impl EnvNamingFlags {
             .collect())
     }
 
-    /// Formats variables as a .env file. Fails if a shell could not read a name, or if a value could
-    /// make it run a command and `--allow` does not name that variable.
+    /// Formats variables as a .env file. Fails if a shell could not read a name, or if a value
+    /// could make it run a command and `--allow` does not name that variable.
     pub(crate) fn to_file(
         &self,
         variables: &BTreeMap<String, OsString>,

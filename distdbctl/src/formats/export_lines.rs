@@ -1,10 +1,10 @@
 //! The JSON lines that `export` and `backup export` write, and that `import` reads.
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::bytes::{self, Base64Bytes, TextBytes};
-use common::value::Value;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::bytes::{self, Base64Bytes, TextBytes};
+use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// The smallest TTL that an export gives a key, even if its lease is about to expire.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 
 use crate::formats::excerpt;
 

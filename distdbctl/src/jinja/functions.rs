@@ -6,10 +6,10 @@ use std::env::{self, VarError};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use common::identity::NodeName;
-use common::key::{Key, check_prefix};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::key::{Key, check_prefix};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
 use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 

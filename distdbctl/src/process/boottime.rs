@@ -4,8 +4,8 @@ use std::ops::{Add, Sub};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use common::time::Time;
 use distdb_client::raw::Clock;
+use distdb_protocol::time::Time;
 use nix::errno::Errno;
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};

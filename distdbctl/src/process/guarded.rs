@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
@@ -203,8 +203,8 @@ impl GuardedCommand {
         self.early_exit.or(self.end.map(of_run))
     }
 
-    /// Whether a terminating signal has arrived before the run's end was seen. That includes a SIGHUP
-    /// that begins no stop, because a script's trap for it usually exits.
+    /// Whether a terminating signal has arrived before the run's end was seen. That includes a
+    /// SIGHUP that begins no stop, because a script's trap for it usually exits.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.is_interrupted
     }

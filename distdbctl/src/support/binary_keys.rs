@@ -5,13 +5,13 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args as ClapArgs;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Moment, Read};
-use common::ops::reply::Item;
-use common::ops::request::{Call, Request};
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Moment, Read};
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
 
 use crate::formats::dollar_quote;
 use crate::term::arguments;

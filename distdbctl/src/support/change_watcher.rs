@@ -5,16 +5,16 @@
 
 use std::time::{Duration, Instant};
 
-use common::client::retry::Awaits;
-use common::client::watch::{Event, PROGRESS, SILENCE_MAX, Watches};
-use common::client::{Machine, Output, Patience, pipeline};
-use common::ops::Id;
-use common::ops::admin::Watch;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::range_watch::{Progress, Progressed};
-use common::ops::request::{Call, Request};
 use distdb_client::raw::Clock;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::watch::{Event, PROGRESS, SILENCE_MAX, Watches};
+use distdb_protocol::client::{Machine, Output, Patience, pipeline};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::{Progress, Progressed};
+use distdb_protocol::ops::request::{Call, Request};
 use nix::sys::signal::Signal;
 
 use crate::process::signals::UnixSignalReader;
@@ -27,7 +27,7 @@ use crate::term::output::CliOutputStreams;
 
 /// The maximum number of watched keys and prefixes. Each watch counts against the connection's
 /// limit of open requests.
-pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
+pub(crate) const SELECTIONS_MAX: usize = distdb_protocol::ops::OUTSTANDING_MAX - 24;
 
 /// The maximum number of events handled in one call, so that a constant stream of changes can't
 /// starve the caller.

@@ -9,13 +9,13 @@
 //! run at once may both report the change. A `mode set` that had to be sent again reports one, too.
 
 use clap::Args as ClapArgs;
-use common::ops::access::AccessRules;
-use common::ops::cluster::Transferred;
-use common::ops::failure::ErrorCode;
-use common::ops::reply::{Compacted, Revoked};
-use common::ops::request::Request;
-use common::ops::status::Status;
-use common::ops::trust::OpenInvitations;
+use distdb_protocol::ops::access::AccessRules;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::{Compacted, Revoked};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
+use distdb_protocol::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::clock::context::Context;
-use common::identity::LeaseId;
-use common::ops::acks::Acks;
-use common::ops::compare::Conditions;
-use common::ops::keys::Moment;
-use common::ops::request::OnceId;
 use distdb_input::time::Clock;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::request::OnceId;
 
 use crate::term::arguments::duration;
 use crate::term::error::CliError;
@@ -50,7 +50,8 @@ pub(crate) struct ValueSourceArgs {
 // The conditions that `put` and `delete` share, and `--previous` (raft mode).
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct ConditionFlags {
-    /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
+    /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft
+    /// mode)
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
     /// Only if this fencing token is that of the lock's latest holder; else exit 6 (raft mode)

@@ -1,7 +1,7 @@
 //! The arguments that `once`, `queue`, `register`, `render` and `exec` share.
 
 use clap::Args as ClapArgs;
-use common::ops::keys::Read;
+use distdb_protocol::ops::keys::Read;
 
 use crate::term::flags::FreshnessFlags;
 

@@ -17,10 +17,10 @@ mod change_log;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::range_watch::Progressed;
-use common::ops::status::Hello;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::Progressed;
+use distdb_protocol::ops::status::Hello;
 
 use crate::process::signals::UnixSignalReader;
 use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};

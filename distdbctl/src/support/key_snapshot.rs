@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use common::client::Patience;
-use common::key::Key;
-use common::modes::{Mode, ModeTable};
-use common::ops::cluster::Modes;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Get, Moment, Range, Read, Selection};
-use common::ops::reply::{self, Header, Item};
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
-use common::ops::status::Hello;
+use distdb_protocol::client::Patience;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::cluster::Modes;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Get, Moment, Range, Read, Selection};
+use distdb_protocol::ops::reply::{self, Header, Item};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::status::Hello;
 
 use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;

@@ -9,13 +9,13 @@ mod stdin_hold;
 pub(crate) mod supervised_child;
 pub(crate) mod unlogged;
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::locks::{Lock, Sharing};
-use common::ops::reply::Claimed;
-use common::ops::request::Request;
-use common::value::Value;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::locks::{Lock, Sharing};
+use distdb_protocol::ops::reply::Claimed;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 use nix::sys::signal::Signal;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
@@ -233,7 +233,8 @@ fn print_token(
 ) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
     let printed = output.answer(&CommandOutput::new(TextOutput::plain(token), claimed));
-    // A closed pipe usually ends a command with exit code 0, which would say that the lock was held.
+    // A closed pipe usually ends a command with exit code 0, which would say that the lock was
+    // held.
     printed.and_then(|_| output.flush()).map_err(|error| {
         let message = format!("the lock is released, because its token can't be printed: {error}");
         CliError::new(LocalErrorCode::Output, message)

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use clap::Args as ClapArgs;
-use common::ops::failure::{ErrorCode, Failure};
-use common::sizes::RAFT_VALUE_BYTES_MAX;
-use common::value::Value;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
+use distdb_protocol::value::Value;
 
 use crate::support::flags::ValueSourceArgs;
 use crate::term::arguments;

@@ -21,10 +21,10 @@ use std::sync::mpsc::{self, Receiver, TryRecvError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use common::client::retry::Awaits;
-use common::ops::failure::{Applied, ErrorCode};
 use distdb_client::raw::{Channel, PipelinedRequestWriter};
 use distdb_input::text::Decoder;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
 use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
 use crate::term::client::CliNodeClient;

@@ -3,14 +3,14 @@
 //! The lists that these checks read stay out of the user's `--session`. Otherwise the session would
 //! count their causal values as seen, and a deletion would remove them.
 
-use common::key::Key;
-use common::modes::{Mode, end_of};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Range, Read, Selection};
-use common::ops::reply::List;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, end_of};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Range, Read, Selection};
+use distdb_protocol::ops::reply::List;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
 
 use crate::formats::excerpt;
 use crate::support::readable::is_denial;

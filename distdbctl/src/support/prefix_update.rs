@@ -5,25 +5,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::client::retry::modes_of;
-use common::identity::LeaseId;
-use common::key::Key;
-use common::modes::{Mode, ModeTable};
-use common::ops::bytes;
-use common::ops::compare::{Relation, Target};
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::fenced::{FencedTransaction, KeyCount};
-use common::ops::keys::{Moment, Range};
-use common::ops::reply::{Difference, Item, List};
-use common::ops::request::{Call, Request};
-use common::ops::scan::{DeleteRange, Page, Scan};
-use common::ops::span::Span;
-use common::ops::status::Status;
-use common::ops::transaction::{
+use distdb_protocol::client::retry::modes_of;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::bytes;
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::fenced::{FencedTransaction, KeyCount};
+use distdb_protocol::ops::keys::{Moment, Range};
+use distdb_protocol::ops::reply::{Difference, Item, List};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::status::Status;
+use distdb_protocol::ops::transaction::{
     Assign, Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, Transacted, Transaction,
 };
-use common::sizes::LINE_BYTES_MAX;
-use common::value::Value;
+use distdb_protocol::sizes::LINE_BYTES_MAX;
+use distdb_protocol::value::Value;
 
 use crate::support::printing::differences;
 use crate::support::rollout::halts;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use common::ops::failure::Applied;
-use common::ops::request::{OnceId, Request};
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
 use crate::support::changed_field::{self, AnswerWithChanged, IfExistsFlag};

@@ -4,14 +4,16 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
-use common::ops::compare::{Relation, Target};
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys;
-use common::ops::reply::{Item, Written};
-use common::ops::request::{OnceId, Request};
-use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys;
+use distdb_protocol::ops::reply::{Item, Written};
+use distdb_protocol::ops::request::{OnceId, Request};
+use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{
+    Assign, Comparison, Step, StepDone, Transacted, Transaction,
+};
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;

@@ -1,10 +1,10 @@
 //! Checks whether the user may read all keys with a prefix.
 
-use common::access::ROLE;
-use common::key::Key;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{Read, Selection};
-use common::ops::request::Request;
+use distdb_protocol::access::ROLE;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Read, Selection};
+use distdb_protocol::ops::request::Request;
 use serde::de::IgnoredAny;
 
 use crate::term::client::CliNodeClient;

@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 use serde_json::Value;
 
 use crate::term::client::{CliNodeClient, Deadline, decode};

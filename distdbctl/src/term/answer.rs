@@ -1,7 +1,7 @@
 //! The result of a command, independent of the output format.
 
-use common::ops::bytes::{self, Base64Bytes, TextBytes};
-use common::ops::reply::Item;
+use distdb_protocol::ops::bytes::{self, Base64Bytes, TextBytes};
+use distdb_protocol::ops::reply::Item;
 use serde::Serialize;
 
 use crate::term::error::CliError;

@@ -3,9 +3,9 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use common::key::{Key, KeyError, check_prefix};
-use common::ops::failure::{ErrorCode, Failure};
 use distdb_input::duration;
+use distdb_protocol::key::{Key, KeyError, check_prefix};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::term::error::CliError;
 

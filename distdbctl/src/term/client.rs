@@ -2,8 +2,8 @@
 //!
 //! A command has one client. It talks to the named node; if several are named, it fails over to the
 //! next. Simple requests use [`CliNodeClient::call`], which retries if that is safe. Long-running
-//! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and
-//! receive lines themselves.
+//! commands drive a state machine of `distdb_protocol::client` with [`CliNodeClient::turn`], or
+//! send and receive lines themselves.
 
 pub(crate) mod clock_warning;
 pub(crate) mod connection;
@@ -20,14 +20,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::client::retry::Awaits;
-use common::client::session::{Seen, concerns};
-use common::client::{Error, Machine, Patience, Policy};
-use common::ops::failure::Applied;
-use common::ops::reply::{Header, ReplyLine};
-use common::ops::request::{Call, OnceId, Request};
-use common::ops::status::Hello;
 use distdb_client::raw::{self, Clock, Link};
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::session::{Seen, concerns};
+use distdb_protocol::client::{Error, Machine, Patience, Policy};
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::reply::{Header, ReplyLine};
+use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::ops::status::Hello;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::term::client::connection::NodeConnection;

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use common::client::{Error, ErrorKind};
-use common::identity::NodeName;
-use common::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_input::variables::Variables;
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use serde::Serialize;
 
 use crate::term::exit::CliExitCode;

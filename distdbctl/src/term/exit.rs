@@ -3,7 +3,7 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 
-use common::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
 /// The exit code of `distdbctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
 use clap::{Args as ClapArgs, ValueEnum};
-use common::ops::keys::Read;
+use distdb_protocol::ops::keys::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::term::arguments::duration;
@@ -34,7 +34,8 @@ words! {
     ReadLevel: Read {
         /// The latest state; the default in raft mode
         Linearizable,
-        /// This node's copy, but not older than what the session has seen; the default with --session
+        /// This node's copy, but not older than what the session has seen; the default with
+        /// --session
         Session,
         /// This node's copy, even if it is out of date or there is no majority
         Stale,

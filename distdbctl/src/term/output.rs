@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
-use common::identity::NodeName;
+use distdb_protocol::identity::NodeName;
 use serde::{Deserialize, Serialize};
 
 use crate::term::answer::{PrintableAnswer, TextOutput};

@@ -12,11 +12,11 @@ mod workload;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::Applied;
-use common::ops::keys::Selection;
-use common::ops::reply;
-use common::ops::request::Request;
-use common::time::millis;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 

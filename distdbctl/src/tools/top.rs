@@ -11,12 +11,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
-use common::identity::NodeName;
-use common::ops::admin::Inspect;
-use common::ops::cluster::Fact;
-use common::ops::metrics::Activity;
-use common::ops::request::{Call, Request};
-use common::ops::status::{Members, PeerState, Status};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::admin::Inspect;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::metrics::Activity;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::{Members, PeerState, Status};
 use nix::sys::termios::{
     LocalFlags, SetArg, SpecialCharacterIndices, Termios, tcgetattr, tcsetattr,
 };

@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::ops::admin::Recent;
-use common::ops::request::Request;
-use common::ops::status::Members;
-use common::ops::trace;
+use distdb_protocol::ops::admin::Recent;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Members;
+use distdb_protocol::ops::trace;
 use event::{NodeNames, TraceEvent};
 use serde_json::Value;
 

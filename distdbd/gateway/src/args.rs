@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Parser;
-use common::identity::NodeName;
-use common::ops::transaction::PLAIN_STEPS_MAX;
-use common::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use distdb_client::Config;
 use distdb_client::raw::discovery;
 use distdb_input::address::{self, UnresolvedHost};
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::transaction::PLAIN_STEPS_MAX;
+use distdb_protocol::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use distdb_service::logging::level;
 use hyper::Uri;
 

@@ -4,20 +4,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::client::pipeline::id_of;
-use common::client::{Error, ErrorKind, decode};
-use common::ops::agents::AGENT;
-use common::ops::condition::Condition;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Read;
-use common::ops::request::{Call, Request};
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
-use common::ops::status::{Hello, MemberProgress, Status};
-use common::ops::urls::{MemberUrls, UrlsSet};
-use common::ops::{Id, etcd_auth, frame};
 use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
+use distdb_protocol::client::pipeline::id_of;
+use distdb_protocol::client::{Error, ErrorKind, decode};
+use distdb_protocol::ops::agents::AGENT;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::status::{Hello, MemberProgress, Status};
+use distdb_protocol::ops::urls::{MemberUrls, UrlsSet};
+use distdb_protocol::ops::{Id, etcd_auth, frame};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -102,7 +102,7 @@ impl DaemonConnection {
         let hello: Hello = daemon.request(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
         daemon.has_binary_keys =
-            hello.features.iter().any(|feature| feature == common::key::FEATURE);
+            hello.features.iter().any(|feature| feature == distdb_protocol::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
         // Send the etcd user's name with each request if the daemon can check users' permissions.
         // From cluster version 3 on, users may exist, so send it even to a daemon that is too old

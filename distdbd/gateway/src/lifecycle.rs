@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use common::client::{Error, ErrorKind};
-use common::modes::Mode;
-use common::ops::failure::ErrorCode;
-use common::ops::status::Status;
 use distdb_client::Config;
 use distdb_client::tokio::Client;
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::status::Status;
 use distdb_service::server::{ShutdownSignals, notify};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;

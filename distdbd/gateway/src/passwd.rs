@@ -9,13 +9,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use common::client::Error;
-use common::identity::NodeName;
-use common::ops::etcd_auth::{AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::request::{Call, Request};
 use distdb_client::tokio::Client;
 use distdb_input::flags;
+use distdb_protocol::client::Error;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::etcd_auth::{
+    AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion,
+};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::args::Args;
 use crate::{password, prompt};

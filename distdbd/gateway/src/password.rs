@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bcrypt::{HashParts, Version};
-use common::ops::etcd_auth::{AuthChange, Binary, HASH_BYTES, SECRET_BYTES};
+use distdb_protocol::ops::etcd_auth::{AuthChange, Binary, HASH_BYTES, SECRET_BYTES};
 
 use crate::status::{Code, Status};
 

@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use common::client::{Error, ErrorKind};
-use common::ops::etcd_auth::AuthRefusal;
-use common::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::etcd_auth::AuthRefusal;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use hyper::StatusCode;
 
 use crate::log_throttle::ThrottledWarning;

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use bytes::Buf;
-use common::ops::Id;
-use common::ops::condition::Condition;
-use common::ops::failure::Failure;
-use common::ops::reply::{Header, Reply, ReplyLine};
-use common::ops::request::{Call, Request};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::watch;

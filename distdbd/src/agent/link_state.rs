@@ -1,15 +1,15 @@
 //! The state of an agent's link to a member, and the agent's own answers while it has no link.
 
 use bytes::BytesMut;
-use common::identity::{ClusterId, NodeId, NodeName};
-use common::ops::agents::AGENT;
-use common::ops::cluster::{Explain, Fact};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::Reply;
-use common::ops::request::Request;
-use common::ops::status::{Check, Health, Hello, Limits, Status};
-use common::ops::{self, frame};
-use common::sizes;
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::ops::agents::AGENT;
+use distdb_protocol::ops::cluster::{Explain, Fact};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{Check, Health, Hello, Limits, Status};
+use distdb_protocol::ops::{self, frame};
+use distdb_protocol::sizes;
 use distdb_service::metrics::MetricsPage;
 use distdb_service::probes::{self, Probe};
 use tokio::net::UnixStream;
@@ -149,7 +149,7 @@ impl UplinkState {
             "causal",
             "raft",
             frame::FEATURE,
-            common::key::FEATURE,
+            distdb_protocol::key::FEATURE,
             ops::etcd_auth::FEATURE,
             AGENT,
         ];

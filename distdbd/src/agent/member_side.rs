@@ -20,17 +20,17 @@ use std::time::Duration;
 use common::cluster::hello::HelloError;
 use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
-use common::identity::InvitationId;
-use common::invitation::Denial;
 use common::kv::agents::{
     AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, AgentVerdict, Agents,
 };
 use common::node::Node;
-use common::ops::cluster::Fact;
 use common::peer::frame::Kind;
 use common::raft::Raft;
-use common::term::Stamp;
-use common::time::Time;
+use distdb_protocol::identity::InvitationId;
+use distdb_protocol::invitation::Denial;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::Time;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;

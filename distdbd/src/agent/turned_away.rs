@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::cluster::joining::Refusal;
-use common::identity::{NodeName, PublicKey};
-use common::ops::cluster::Fact;
+use distdb_protocol::identity::{NodeName, PublicKey};
+use distdb_protocol::ops::cluster::Fact;
 use tokio::time::Instant;
 
 /// How often a permanently refused agent contacts the members again. `distdbctl explain` lists only

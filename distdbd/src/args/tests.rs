@@ -10,7 +10,7 @@ fn the_command_line_is_sound() {
 
 #[test]
 fn help_names_the_bounds_of_a_node() {
-    let memory = format!("at most {} MiB", common::sizes::NODE_BYTES_MAX >> 20);
+    let memory = format!("at most {} MiB", distdb_protocol::sizes::NODE_BYTES_MAX >> 20);
     let descriptors = format!("keeps {} for itself", descriptors::RESERVED);
     for text in [AFTER_LONG_HELP, include_str!("../../../distdbctl/manual/limits.md")] {
         assert!(text.contains(&memory), "{memory}");

@@ -21,8 +21,8 @@ mod round;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::invitation::secret::ClusterSecret;
-use common::time::Time;
+use distdb_protocol::invitation::secret::ClusterSecret;
+use distdb_protocol::time::Time;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

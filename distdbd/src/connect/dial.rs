@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::cluster::hello::HelloError;
-use common::identity::{Incarnation, NodeId};
+use distdb_protocol::identity::{Incarnation, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

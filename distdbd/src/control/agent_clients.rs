@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::access::{Actor, ROLE, User};
-use common::identity::{NodeName, PublicKey};
-use common::ops::agents::AGENT;
-use common::ops::cluster::Fact;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::Reply;
-use common::ops::status::{PeerState, PeerStatus, Status};
-use common::ops::watching::WatchLine;
 use common::protocol::Answer;
+use distdb_protocol::access::{Actor, ROLE, User};
+use distdb_protocol::identity::{NodeName, PublicKey};
+use distdb_protocol::ops::agents::AGENT;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::status::{PeerState, PeerStatus, Status};
+use distdb_protocol::ops::watching::WatchLine;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

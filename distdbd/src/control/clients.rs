@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::access::User;
 use common::kv::watch::newest::UNREAD_LINES_MAX;
-use common::ops::Id;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::reply::{Header, Reply};
-use common::ops::request::{Call, Request};
-use common::ops::status::PeerCredentials;
-use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
+use distdb_protocol::access::User;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Header, Reply};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::PeerCredentials;
+use distdb_protocol::ops::watching::WatchLine;
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::access::User;
-use common::identity::NodeName;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::line::LineError;
-use common::ops::reply::Header;
-use common::ops::request::{Call, Request};
-use common::ops::{Id, OUTSTANDING_MAX, frame};
 use common::protocol::RequestId;
+use distdb_protocol::access::User;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::line::LineError;
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::{Id, OUTSTANDING_MAX, frame};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 

@@ -1,11 +1,11 @@
 //! Estimates the size of answers before they are encoded.
 
-use common::ops::bytes::{Base64Bytes, TextBytes};
-use common::ops::failure::Failure;
-use common::ops::reply::{Item, Reply};
-use common::ops::scan::Page;
-use common::ops::transaction::StepDone;
-use common::ops::watching::{WatchEvent, WatchLine};
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Item, Reply};
+use distdb_protocol::ops::scan::Page;
+use distdb_protocol::ops::transaction::StepDone;
+use distdb_protocol::ops::watching::{WatchEvent, WatchLine};
 
 /// When answers are written, connections with at most this many bytes to send go first, so that
 /// large answers don't delay small ones.

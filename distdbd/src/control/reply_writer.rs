@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use common::modes::Mode;
-use common::ops::failure::Failure;
-use common::ops::reply::{Header, Reply, ReplyLine};
-use common::ops::watching::{Events, WatchLine};
-use common::ops::{Id, frame};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};
+use distdb_protocol::ops::watching::{Events, WatchLine};
+use distdb_protocol::ops::{Id, frame};
 use tokio::sync::mpsc;
 
 use crate::control::limits::flow_control::ClientFlowControl;
@@ -355,7 +355,7 @@ impl ReplyWriter {
 
 #[cfg(test)]
 mod tests {
-    use common::ops::reply::Cancelled;
+    use distdb_protocol::ops::reply::Cancelled;
     use tokio::io::{AsyncBufReadExt, BufReader};
     use tokio::net::UnixStream;
 

@@ -1,7 +1,7 @@
 //! Buffers a client's bytes until their lines or frames are complete.
 
-use common::ops::frame;
-use common::sizes::LINE_BYTES_MAX;
+use distdb_protocol::ops::frame;
+use distdb_protocol::sizes::LINE_BYTES_MAX;
 
 use crate::control::limits::memory_budget::LargeRequestPermit;
 use crate::control::limits::user_share::PerUserLimits;

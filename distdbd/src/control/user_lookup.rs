@@ -7,9 +7,9 @@ use std::io;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use common::access::{Actor, ROLE, User, is_who};
-use common::identity::NodeName;
-use common::ops::status::PeerCredentials;
+use distdb_protocol::access::{Actor, ROLE, User, is_who};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::status::PeerCredentials;
 use nix::unistd::{self, Gid, Group, Uid};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use common::identity::{Keys, NodeId, PublicKey};
+use distdb_protocol::identity::{Keys, NodeId, PublicKey};
 
 use crate::disk::temp_file::TempFile;
 use crate::process::DaemonError;

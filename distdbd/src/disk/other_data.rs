@@ -4,8 +4,8 @@
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
 
-use common::identity::NodeName;
 use common::node::files::{RECORD, name_in_record};
+use distdb_protocol::identity::NodeName;
 
 use crate::directories::LOCK;
 

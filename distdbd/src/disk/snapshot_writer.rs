@@ -163,13 +163,13 @@ fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> Snapsho
 #[cfg(test)]
 mod tests {
     use common::causal::hybrid::Timestamp;
-    use common::clock::VectorClock;
-    use common::identity::{ClusterId, NodeId};
     use common::kv::state::State;
-    use common::modes::Mode;
     use common::raft::configuration::Configuration;
-    use common::term::{EntryId, Index, Term};
     use common::{causal, raft_mode};
+    use distdb_protocol::clock::VectorClock;
+    use distdb_protocol::identity::{ClusterId, NodeId};
+    use distdb_protocol::modes::Mode;
+    use distdb_protocol::term::{EntryId, Index, Term};
 
     use super::*;
 

@@ -2,11 +2,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::thread;
 
 use common::broadcast;
-use common::identity::{ClusterId, NodeId};
-use common::key::Key;
 use common::kv::state::State;
 use common::kv::store::Writing;
-use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
 use common::raft::configuration::Configuration;
@@ -15,7 +12,10 @@ use common::raft::record::{self, Tail};
 use common::raft_mode::snapshot::Snapshot;
 use common::storage::snapshot::{Kind, SnapshotError};
 use common::storage::{Owner, Save, TEMPORARY, is_full};
-use common::term::{EntryId, Index, Term};
+use distdb_protocol::identity::{ClusterId, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{EntryId, Index, Term};
 
 use super::*;
 use crate::disk::snapshot_file::IncomingSnapshot;

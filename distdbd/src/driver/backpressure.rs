@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use common::modes::Mode;
 use common::node::Node;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::request::Request;
 use common::protocol::{Answer, Effects, RequestId};
 use common::raft::Raft;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
 
 use crate::control::ClientInput;
 use crate::driver::{Driver, shutdown};

@@ -4,10 +4,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
-use common::ops::cluster::Fact;
-use common::ops::status::{Check, Health, MemberProgress};
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::status::{Check, Health, MemberProgress};
 
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerLinkTimings;

@@ -5,13 +5,13 @@ use std::mem::take;
 use std::time::Duration;
 
 use common::cluster::joining::Reception;
-use common::identity::NodeId;
 use common::node::{Node, Snapshot, Submitted, Task};
-use common::ops::backup::Backup;
-use common::ops::failure::Failure;
 use common::protocol::{
     Answer, Delegated, Effects, Group, Input, Outbox, Protocol, ReplyFacts, RequestId,
 };
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::backup::Backup;
+use distdb_protocol::ops::failure::Failure;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

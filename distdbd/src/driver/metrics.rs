@@ -4,11 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use common::modes::Mode;
-use common::ops::failure::ErrorCode;
-use common::ops::metrics::{Activity, HeldLock};
-use common::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
-use common::time::micros;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::metrics::{Activity, HeldLock};
+use distdb_protocol::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
+use distdb_protocol::time::micros;
 use distdb_service::metrics::MetricsPage;
 use nix::time::{ClockId, clock_gettime};
 

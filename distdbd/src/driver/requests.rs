@@ -9,14 +9,14 @@ pub(crate) mod invite;
 pub(crate) mod login_throttle;
 
 use common::node::Node;
-use common::ops::failure::Failure;
-use common::ops::metrics::Metrics;
-use common::ops::reply::Reply;
-use common::ops::request::Call;
-use common::ops::served::DaemonOp;
-use common::ops::status::Check;
-use common::ops::{etcd_auth, frame};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::metrics::Metrics;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::served::DaemonOp;
+use distdb_protocol::ops::status::Check;
+use distdb_protocol::ops::{etcd_auth, frame};
 use distdb_service::probes::{self, Probe};
 
 use crate::driver::Driver;
@@ -67,7 +67,8 @@ impl Driver {
                 let peer = self.clients.credentials(id.connection);
                 let mut hello = self.node.greet(self.faults.are_enabled(), peer);
                 hello.features.extend(
-                    [frame::FEATURE, common::key::FEATURE, etcd_auth::FEATURE].map(str::to_owned),
+                    [frame::FEATURE, distdb_protocol::key::FEATURE, etcd_auth::FEATURE]
+                        .map(str::to_owned),
                 );
                 Reply::Hello(Box::new(hello))
             }

@@ -11,17 +11,17 @@
 
 use std::io;
 
-use common::identity::NodeName;
-use common::modes::Mode;
 use common::node::{HostFacts, Node, Record};
-use common::ops::cluster::{Explain, Fact};
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys::Read;
-use common::ops::reply::Reply;
-use common::ops::request::{Kind, Request};
-use common::ops::status::{MemberProgress, MemberStatus, PeerState};
 use common::protocol::{Effects, Input, Protocol};
 use common::storage::Save;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::cluster::{Explain, Fact};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Kind, Request};
+use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState};
 use tokio::time::Instant;
 
 use crate::disk::integrity::twin_mark;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use common::identity::{NodeId, PublicKey};
+use distdb_protocol::identity::{NodeId, PublicKey};
 
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, SharedPeerState};

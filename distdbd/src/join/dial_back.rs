@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HelloError, Purpose, is_address};
-use common::identity::{InvitationId, NodeId, PublicKey};
-use common::invitation::secret::ClusterSecret;
 use common::peer::frame::{Frame, Kind};
-use common::sizes::LINE_BYTES_MAX;
+use distdb_protocol::identity::{InvitationId, NodeId, PublicKey};
+use distdb_protocol::invitation::secret::ClusterSecret;
+use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::join::{address_check, proof};

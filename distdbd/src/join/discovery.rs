@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::cluster::forming::{BootstrapIntent, BootstrapWaitReason, Round, Step, Verdict};
-use common::identity::ClusterId;
-use common::invitation::secret::ClusterSecret;
-use common::invitation::token::Token;
-use common::ops::forming::Initialized;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::invitation::secret::ClusterSecret;
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::ops::forming::Initialized;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};

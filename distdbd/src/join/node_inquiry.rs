@@ -9,9 +9,9 @@ use common::cluster::forming::{
 };
 use common::cluster::greeting::DaemonIncarnationId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
-use common::identity::{ClusterId, InvitationId};
-use common::invitation::secret::ClusterSecret;
 use common::peer::frame::Kind;
+use distdb_protocol::identity::{ClusterId, InvitationId};
+use distdb_protocol::invitation::secret::ClusterSecret;
 use serde::{Deserialize, Serialize};
 
 use crate::join::proof;

@@ -7,7 +7,7 @@
 //! Both proofs cover the TLS [`binding`](crate::tls::TlsSession::binding), so they are useless on
 //! another connection.
 
-use common::invitation::Verifier;
+use distdb_protocol::invitation::Verifier;
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq;
 

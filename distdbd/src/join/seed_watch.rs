@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::invitation::secret::ClusterSecret;
+use distdb_protocol::invitation::secret::ClusterSecret;
 use tokio::time::sleep;
 
 use crate::join::{node_inquiry, proof};

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use common::cluster::hello::is_address;
-use common::identity::{NodeId, PublicKey};
-use common::invitation::Verifier;
-use common::invitation::secret::{self, ClusterSecret};
-use common::invitation::token::Token;
 use common::node::files::RECORD;
 use distdb_input::text::{self, unquoted};
+use distdb_protocol::identity::{NodeId, PublicKey};
+use distdb_protocol::invitation::Verifier;
+use distdb_protocol::invitation::secret::{self, ClusterSecret};
+use distdb_protocol::invitation::token::Token;
 
 use crate::args::{DaemonArgs, address, input_file};
 use crate::disk::agent_dir;

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use common::identity::{NodeId, NodeName};
 use common::observe::{CausalEvent, Event, Observed};
-use common::ops;
-use common::ops::admin::Recent;
 use common::storage::is_full;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops;
+use distdb_protocol::ops::admin::Recent;
 
 use crate::observe::flight_recorder::FlightRecorder;
 use crate::observe::trace_file::TraceFile;

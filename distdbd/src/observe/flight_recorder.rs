@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::identity::{NodeId, NodeName};
 use common::observe::{Line, Observed};
-use common::ops::admin::Recent;
-use common::ops::trace::Trace;
-use common::sizes::CONTENTS_BYTES_MAX;
-use common::time::micros;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::admin::Recent;
+use distdb_protocol::ops::trace::Trace;
+use distdb_protocol::sizes::CONTENTS_BYTES_MAX;
+use distdb_protocol::time::micros;
 
 /// The capacity of each of the flight recorder's two queues: one for state changes, and one for
 /// routine events. Even with the keys that the events name, they take a few MiB at most.
@@ -107,8 +107,8 @@ impl RecordedEvent {
 
 #[cfg(test)]
 mod tests {
-    use common::identity::Incarnation;
     use common::observe::Event;
+    use distdb_protocol::identity::Incarnation;
     use serde_json::Value;
 
     use super::*;

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use common::identity::NodeId;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Selection;
-use common::ops::metrics::Histogram;
-use common::ops::request::{Kind, Request};
-use common::time::millis;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::metrics::Histogram;
+use distdb_protocol::ops::request::{Kind, Request};
+use distdb_protocol::time::millis;
 
 /// The shortest interval between two log lines about slow requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -155,7 +155,7 @@ impl RequestMetrics {
 /// one. A key without a slash is its own prefix.
 fn prefix_of(keys: &Selection) -> &str {
     let text = match keys {
-        Selection::Key(key) => common::key::text_prefix(key.as_bytes()),
+        Selection::Key(key) => distdb_protocol::key::text_prefix(key.as_bytes()),
         Selection::Prefix(prefix) => prefix,
     };
     text.match_indices('/').take(2).last().map_or(text, |(at, _)| &text[..=at])
@@ -163,7 +163,7 @@ fn prefix_of(keys: &Selection) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use common::key::Key;
+    use distdb_protocol::key::Key;
 
     use super::*;
 

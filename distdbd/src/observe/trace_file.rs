@@ -9,9 +9,9 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use common::identity::{NodeId, NodeName};
 use common::observe::{Line, Observed};
-use common::time::micros;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::time::micros;
 use serde::Deserialize;
 
 use crate::directories;
@@ -108,8 +108,8 @@ fn no_trace() -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use common::identity::Incarnation;
     use common::observe::Event;
+    use distdb_protocol::identity::Incarnation;
 
     use super::*;
 

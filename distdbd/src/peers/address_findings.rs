@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::cluster::members::Member;
-use common::identity::NodeId;
+use distdb_protocol::identity::NodeId;
 use tokio::time::Instant;
 
 /// An address is reported as unreachable after this many failures. A single one may be due to lost

@@ -1,6 +1,6 @@
 //! What the driver and the connections report to the dialler ([`crate::connect::dial`]).
 
-use common::identity::{Incarnation, NodeId};
+use distdb_protocol::identity::{Incarnation, NodeId};
 
 use crate::peers::handshake::HandshakeError;
 

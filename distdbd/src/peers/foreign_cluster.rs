@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::identity::{NodeName, PublicKey};
 use common::peer::frame::Kind;
+use distdb_protocol::identity::{NodeName, PublicKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

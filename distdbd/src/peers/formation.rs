@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::ClusterFormation;
-use common::invitation::Verifier;
 use common::node::files::RECORD;
+use distdb_protocol::invitation::Verifier;
 
 use crate::args::DaemonArgs;
 use crate::disk::other_data;

@@ -2,10 +2,10 @@
 
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::Purpose;
-use common::identity::NodeId;
-use common::ops::cluster::Report;
 use common::peer::frame::Kind;
-use common::sizes::LINE_BYTES_MAX;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::cluster::Report;
+use distdb_protocol::sizes::LINE_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use crate::peers::handshake::{self, HandshakeError, TlsChannel};

@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, Purpose, Received, Relation};
-use common::identity::NodeId;
 use common::peer::frame::{self, Kind};
 use common::storage::snapshot::SnapshotError;
 use common::storage::{Owner, is_full};
+use distdb_protocol::identity::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -319,14 +319,14 @@ mod tests {
     use std::path::Path;
     use std::thread;
 
-    use common::identity::{ClusterId, NodeName};
-    use common::key::Key;
     use common::kv::state::State;
     use common::kv::store::Writing;
-    use common::modes::Mode;
     use common::raft::configuration::Configuration;
     use common::raft_mode::snapshot::Snapshot;
-    use common::term::{EntryId, Index, Term};
+    use distdb_protocol::identity::{ClusterId, NodeName};
+    use distdb_protocol::key::Key;
+    use distdb_protocol::modes::Mode;
+    use distdb_protocol::term::{EntryId, Index, Term};
 
     use super::*;
     use crate::tls::tests::{key, pair};

@@ -11,12 +11,12 @@ use common::kv::agents::SERVICE_HOLD;
 use common::kv::revision_jump::{clock_reading, index_from, revision_after};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
-use common::ops::keys::Moment;
 use common::raft::configuration::Configuration;
 use common::raft_mode;
 use common::storage::{Owner, Save};
-use common::term::{EntryId, Index, Term};
-use common::time::show_unix_ms;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::time::show_unix_ms;
 
 use crate::args::{DaemonArgs, FsyncMode, input_file};
 use crate::disk::integrity::old_format;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use common::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN, Purpose};
-use common::identity::{ClusterId, Incarnation, Keys, NodeId};
-use common::invitation::secret::ClusterSecret;
+use distdb_protocol::identity::{ClusterId, Incarnation, Keys, NodeId};
+use distdb_protocol::invitation::secret::ClusterSecret;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

@@ -1,9 +1,9 @@
 //! Fuzzes the parser of control protocol lines and frames.
 
-use common::ops::frame;
-use common::ops::line::NESTING_MAX;
-use common::ops::reply::{Header, Reply, ReplyLine};
-use common::ops::request::Call;
+use distdb_protocol::ops::frame;
+use distdb_protocol::ops::line::NESTING_MAX;
+use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};
+use distdb_protocol::ops::request::Call;
 
 use crate::allocation;
 

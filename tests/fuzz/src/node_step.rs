@@ -7,23 +7,23 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::host::{HeartbeatTiming, Host, Setup, key_of};
-use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
-use common::identity::{ClusterId, Incarnation, InvitationId, NodeId};
-use common::invitation::Ticket;
-use common::modes::Mode;
 use common::node::{Message, Node, Snapshot, Task};
-use common::ops::reply::ReplyLine;
-use common::ops::request::Call;
 use common::peer::frame;
 use common::protocol::{Answer, Group, Input, Outbox, Protocol, RequestId};
 use common::raft_mode;
 use common::storage::snapshot::Content;
-use common::time::Time;
+use distdb_protocol::access::{Actor, User};
+use distdb_protocol::identity::{ClusterId, Incarnation, InvitationId, NodeId};
+use distdb_protocol::invitation::Ticket;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::time::Time;
 
+use crate::host::{HeartbeatTiming, Host, Setup, key_of};
 use crate::sealed;
 use crate::source::Source;
 

@@ -5,7 +5,7 @@ use common::cluster::joining::{Application, Decision};
 use common::node::Message;
 use common::peer::fragment::Reassembly;
 use common::peer::frame::{self, Frame, FrameError, Kind};
-use common::sizes::FRAME_BYTES_MAX;
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
 
 use crate::{allocation, sealed};
 
@@ -37,7 +37,7 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Decision => json::<Decision>(&frame, budget),
             Kind::Application => json::<Application>(&frame, budget),
             Kind::Clock => drop(allocation::within(budget, || frame.stamp())),
-            Kind::Report => drop(frame.json::<common::ops::cluster::Report>()),
+            Kind::Report => drop(frame.json::<distdb_protocol::ops::cluster::Report>()),
             Kind::Agent => {} // Its types are the daemon's.
             Kind::Fragment => drop(reassembly.add(frame.payload)),
         }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use common::broadcast;
 use common::config::{Config, Keeping};
-use common::identity::{ClusterId, NodeId};
-use common::modes::Mode;
 use common::node::{Found, Identity, Node, Snapshot};
 use common::protocol::{Effects, Input, Protocol};
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
-use common::time::Time;
 use common::{causal, raft_mode};
+use distdb_protocol::identity::{ClusterId, NodeId};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::time::Time;
 
 use crate::source::Source;
 use crate::{allocation, sealed};

@@ -14,10 +14,10 @@ mod grammar;
 #[path = "../../../distdbctl/src/cmd/data/txn/lexer.rs"]
 mod lexer;
 
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{Delete, Get, Incr, Put, Range, Selection};
-use common::ops::request::{Call, Request};
-use common::ops::txn::Txn;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{Delete, Get, Incr, Put, Range, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::txn::Txn;
 
 /// Reads `bytes`, and says what was read again, as text and as a line.
 pub fn run(bytes: &[u8]) {

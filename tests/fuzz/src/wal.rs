@@ -13,19 +13,19 @@ use std::time::Duration;
 use common::causal::hybrid::Timestamp;
 use common::causal::record::Step;
 use common::causal::write::Write;
-use common::clock::Dot;
 use common::config::{Config, Keeping};
-use common::identity::{ClusterId, NodeId, NodeName};
-use common::key::Key;
-use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Node, Record};
 use common::raft::log::{Entry, Payload};
 use common::raft::record::Tail;
 use common::storage::{Disk, Save, StorageError};
-use common::term::{EntryId, Index, Stamp, Term};
-use common::value::Value;
 use common::{broadcast, causal, raft};
+use distdb_protocol::clock::Dot;
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{EntryId, Index, Stamp, Term};
+use distdb_protocol::value::Value;
 
 use crate::source::Source;
 
@@ -155,8 +155,8 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
         if kind & 3 != 0 {
             records.push(history.raft(source));
         }
-        // No snapshot covers a causal record here, so the first one keeps all later files. Otherwise
-        // the log would rightly drop those that have only old votes and replaced entries.
+        // No snapshot covers a causal record here, so the first one keeps all later files.
+        // Otherwise the log would rightly drop those that have only old votes and replaced entries.
         if kind & 3 != 1 || history.commits.is_empty() {
             records.push(history.causal(source));
         }

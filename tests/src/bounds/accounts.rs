@@ -1,8 +1,9 @@
 //! Generates requests at the size limits for etcd users and roles.
 
-use common::ops::etcd_auth::{AuthChange, AuthQuery, AuthQuestion, Binary, NAME_BYTES_MAX};
-use common::ops::etcd_auth::{EtcdAccess, EtcdPermission};
-use common::ops::request::Request;
+use distdb_protocol::ops::etcd_auth::{
+    AuthChange, AuthQuery, AuthQuestion, Binary, EtcdAccess, EtcdPermission, NAME_BYTES_MAX,
+};
+use distdb_protocol::ops::request::Request;
 
 use crate::bounds::Bounds;
 

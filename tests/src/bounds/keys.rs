@@ -1,12 +1,12 @@
 //! Generates requests at the size limits for the basic operations on keys.
 
-use common::clock::COUNTER_MAX;
-use common::clock::context::Context;
-use common::key::Key;
-use common::ops::acks::Acks;
-use common::ops::compare::Conditions;
-use common::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Range, Resolve};
-use common::ops::request::Request;
+use distdb_protocol::clock::COUNTER_MAX;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Range, Resolve};
+use distdb_protocol::ops::request::Request;
 
 use super::Bounds;
 

@@ -1,14 +1,14 @@
 //! Generates requests at the size limits for operations that only raft mode supports.
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{Compact, Diff, History, Incr, Put, Range};
-use common::ops::locks::{
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{Compact, Diff, History, Incr, Put, Range};
+use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Sharing, Unlock,
 };
-use common::ops::request::Request;
-use common::ops::txn::{TXN_OPS_MAX, Txn};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::{TXN_OPS_MAX, Txn};
 
 use super::Bounds;
 

@@ -1,14 +1,16 @@
 //! Generates requests at the size limits for key ranges and nested transactions.
 
-use common::ops::compare::{Relation, Target};
-use common::ops::fenced::{FencedTransaction, KeyCount};
-use common::ops::put_many::{PUTS_MAX, PlainPut, PutMany};
-use common::ops::range_watch::{Progress, WatchRange};
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Scan, Sort};
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Transaction};
-use common::ops::urls::{MemberUrls, URL_BYTES_MAX, URLS_MAX};
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::fenced::{FencedTransaction, KeyCount};
+use distdb_protocol::ops::put_many::{PUTS_MAX, PlainPut, PutMany};
+use distdb_protocol::ops::range_watch::{Progress, WatchRange};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{
+    Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Transaction,
+};
+use distdb_protocol::ops::urls::{MemberUrls, URL_BYTES_MAX, URLS_MAX};
 
 use super::Bounds;
 

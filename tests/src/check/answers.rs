@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use common::identity::NodeId;
-use common::ops::request::Request;
 use common::protocol::{Input, RequestId};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::request::Request;
 
 use super::{Batch, Check};
 

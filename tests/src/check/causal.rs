@@ -15,15 +15,13 @@ mod views;
 
 use std::collections::BTreeMap;
 
-use common::clock::{Dot, VectorClock};
-use common::identity::NodeId;
+use answers::CausalAnswersCheck;
+use common::check::Violation;
 use common::node::{Node, Record};
 use common::observe::{CausalEvent, Event};
 use common::protocol::{Input, Outbox};
-
-use common::check::Violation;
-
-use answers::CausalAnswersCheck;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
 use ledger::WriteLedger;
 use origins::WriteOriginsCheck;
 use replicas::ReplicasCheck;

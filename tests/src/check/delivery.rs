@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use common::broadcast::message::{self, RepairChunk, RepairContent, RepairMessage, SyncChunk};
-use common::clock::version::Version;
-use common::identity::{Incarnation, NodeId};
-use common::key::Key;
 use common::node::Message;
 use common::observe::Event;
 use common::protocol::Input;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::key::Key;
 
 use super::peers::Peers;
 use super::{Batch, Check};

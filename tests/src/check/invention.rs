@@ -7,14 +7,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use common::key::Key;
-use common::ops::bytes::join;
-use common::ops::keys::{Delete, Put, Selection};
-use common::ops::reply::Reply;
-use common::ops::request::Request;
 use common::protocol::{Answer, Input};
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::keys::{Delete, Put, Selection};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::{Batch, Check};
 

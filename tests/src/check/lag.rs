@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use common::broadcast::message::Message::Compare;
-use common::identity::{Incarnation, NodeId};
 use common::node::Message;
 use common::observe::Event;
 use common::protocol::Envelope;
+use distdb_protocol::identity::{Incarnation, NodeId};
 
 use super::{Batch, Check, Network};
 

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
 use common::protocol::Answer;
+use distdb_protocol::identity::NodeId;
 
 use super::{Batch, Check};
 

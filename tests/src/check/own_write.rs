@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
-use common::key::Key;
-use common::ops::keys::Put;
-use common::ops::reply::Reply;
-use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::{Batch, Check};
 

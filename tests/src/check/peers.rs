@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::identity::NodeId;
 use common::protocol::Input;
+use distdb_protocol::identity::NodeId;
 
 use super::Batch;
 

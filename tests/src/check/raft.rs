@@ -19,18 +19,16 @@ pub mod watches;
 
 use std::time::Duration;
 
-use common::identity::{LeaseId, NodeId};
-use common::key::Key;
-use common::modes::Mode;
-use common::node::{Node, Record};
-use common::protocol::Outbox;
-use common::value::Value;
-
-use common::check::Violation;
-use common::raft_mode::RaftMode;
-
 use answers::RaftAnsweredOnce;
 use clients::RecordedCall;
+use common::check::Violation;
+use common::node::{Node, Record};
+use common::protocol::Outbox;
+use common::raft_mode::RaftMode;
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::value::Value;
 use elections::ElectionsCheck;
 use ledger::CommittedLedger;
 use matching::LogMatchingCheck;

@@ -7,9 +7,9 @@
 use common::broadcast::message::{self, RepairMessage};
 use common::node::Message;
 use common::observe::Event;
-use common::ops::failure::ErrorCode;
-use common::ops::reply::Reply;
 use common::protocol::Answer;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::Reply;
 
 use super::{Batch, Check};
 

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::broadcast::message;
-use common::identity::NodeId;
 use common::node::Message;
 use common::observe::Event;
-use common::ops::reply::Reply;
 use common::protocol::{Answer, Recipients as To};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::reply::Reply;
 
 use super::peers::{ConnectedPeers, Peers};
 use super::{Batch, Check};

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use common::clock::version::Version;
-use common::identity::NodeId;
-use common::key::Key;
 use common::observe::Event;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 
 use super::{Batch, Check};
 

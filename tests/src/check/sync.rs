@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::broadcast::message::{self, RepairMessage};
-use common::clock::version::Version;
-use common::identity::NodeId;
-use common::key::Key;
 use common::node::Message;
 use common::observe::{Event, Readiness};
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 
 use super::{Batch, Check};
 

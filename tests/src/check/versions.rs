@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use common::broadcast::message;
 use common::broadcast::store::Write;
-use common::clock::version::Version;
 use common::node::Message;
+use distdb_protocol::clock::version::Version;
 
 use super::{Batch, Check};
 

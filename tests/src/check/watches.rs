@@ -6,18 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::watch::LIVE_BYTES_MAX;
 use common::observe::Event;
-use common::ops::admin::Watch;
-use common::ops::bytes::{TextBytes, join};
-use common::ops::keys::Selection;
-use common::ops::reply::Reply;
-use common::ops::request::Request;
-use common::ops::watching::{EventKind, WatchEvent, WatchLine};
 use common::protocol::{Answer, Input, RequestId};
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::bytes::{TextBytes, join};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent, WatchLine};
+use distdb_protocol::value::Value;
 
 use super::{Batch, Check};
 
@@ -34,8 +34,8 @@ struct WatcherState {
     wants_previous: bool,
     /// None until the commit in which the watch began is over: from where in it, nobody can tell.
     known: Option<BTreeMap<Key, Value>>,
-    /// 0 until it was told too much at once. From then on keys may be told again, and this counts the
-    /// commits since it held what the node holds.
+    /// 0 until it was told too much at once. From then on keys may be told again, and this counts
+    /// the commits since it held what the node holds.
     behind: u32,
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::keys::Range;
-use common::ops::reply::{Get, List};
-use common::ops::request::Request;
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{Get, List};
+use distdb_protocol::ops::request::Request;
 
 use crate::cluster::LocalCluster;
 use crate::cluster::causal::{WriteOutcome, Written, counter, set, values_of};

@@ -16,11 +16,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::acks::Acks;
-use common::ops::failure::Applied;
-use common::ops::keys::{self, Element, Incr};
-use common::ops::reply::{self, Count, Get};
-use common::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::keys::{self, Element, Incr};
+use distdb_protocol::ops::reply::{self, Count, Get};
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};

@@ -1,7 +1,7 @@
 //! Injects link faults into a cluster: partitions of any shape, including one-way links.
 
-use common::ops::fault::{Direction, Fault, FaultKind, Faults};
-use common::ops::request::Request;
+use distdb_protocol::ops::fault::{Direction, Fault, FaultKind, Faults};
+use distdb_protocol::ops::request::Request;
 
 use crate::cluster::{LocalCluster, eventually};
 

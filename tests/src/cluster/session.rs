@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use common::clock::context::Context;
-use common::modes::{Mode, ModeRow, Rule};
-use common::ops::admin::ModeSet;
-use common::ops::keys::{self, Read};
-use common::ops::reply::{self, Get, Header};
-use common::ops::request::{Call, Request};
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::modes::{Mode, ModeRow, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::keys::{self, Read};
+use distdb_protocol::ops::reply::{self, Get, Header};
+use distdb_protocol::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::ops::admin::Watch;
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{self, Range, Selection};
-use common::ops::reply::{Get, Header, History, List, ReplyLine, TxnDone};
-use common::ops::request::{Call, Request};
-use common::ops::txn::Txn;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{self, Range, Selection};
+use distdb_protocol::ops::reply::{Get, Header, History, List, ReplyLine, TxnDone};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::txn::Txn;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, key, text, value_of};
@@ -252,13 +252,13 @@ impl Lines {
         };
         client.try_send(&Call::new(Request::Watch(watch)).to_line()).ok()?;
         let line = client.line()?;
-        let begun: ReplyLine<common::ops::watching::WatchBegun> =
+        let begun: ReplyLine<distdb_protocol::ops::watching::WatchBegun> =
             serde_json::from_str(&line).expect(&line);
         begun.result.map(|_| Self { client })
     }
 
     /// The next one; none once the node has gone.
-    pub fn next_line(&mut self) -> Option<common::ops::watching::WatchLine> {
+    pub fn next_line(&mut self) -> Option<distdb_protocol::ops::watching::WatchLine> {
         let line = self.client.line()?;
         Some(serde_json::from_str(&line).expect(&line))
     }

@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use common::invitation::token::Token;
-use common::ops::agents::AgentInvite;
-use common::ops::condition::Condition;
-use common::ops::request::{Call, Request};
-use common::ops::trust::{Invite, Invited};
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::ops::agents::AgentInvite;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::trust::{Invite, Invited};
 
 use crate::cluster::client::Client;
 use crate::cluster::daemon::program;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use common::ops::request::Request;
-use common::ops::status::{MemberStatus, Members};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{MemberStatus, Members};
 
 use crate::cluster::{LocalCluster, eventually};
 

@@ -17,18 +17,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::ops::compare::Conditions;
-use common::ops::failure::Applied;
-use common::ops::keys::{self, Read, Selection};
-use common::ops::reply::{self, Delete, Get};
-use common::ops::request::{Call, Request};
+use common::history::{Action, History, Observed};
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::keys::{self, Read, Selection};
+use distdb_protocol::ops::reply::{self, Delete, Get};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::cluster::SetOnDrop;
 use crate::cluster::client::{Client, Outcome, key, text, value_of};
 use crate::cluster::recorder::Recorder;
 use crate::cluster::slowness::scaled;
 use crate::sim::dice::Dice;
-use common::history::{Action, History, Observed};
 
 /// A daemon that is well answers so long after a request's own timeout at the latest.
 const GRACE: Duration = Duration::from_secs(1);

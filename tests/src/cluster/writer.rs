@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Range;
-use common::ops::reply::{self, List};
-use common::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{self, List};
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
 
 use crate::cluster::client::{Client, key, text};
 use crate::cluster::slowness::scaled;

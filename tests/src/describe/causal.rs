@@ -2,7 +2,7 @@
 
 use common::causal::message::{Ack, Beat, Message, SyncChunk};
 use common::causal::write::Write;
-use common::clock::{Dot, VectorClock};
+use distdb_protocol::clock::{Dot, VectorClock};
 
 use super::{Names, value};
 

@@ -4,7 +4,7 @@ use common::observe::Event;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, Message};
 use common::raft_mode::message::{self as raft_mode, Answered, Ask};
-use common::term::{Ballot, EntryId, Match};
+use distdb_protocol::term::{Ballot, EntryId, Match};
 
 use super::Names;
 

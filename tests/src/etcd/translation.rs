@@ -2,9 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use distdb_protocol::identity::LeaseId;
 use serde_json::{Value, json};
-
-use common::identity::LeaseId;
 
 /// Where a request goes, and what it is there.
 pub(super) fn request(request: &Value) -> (String, Value) {

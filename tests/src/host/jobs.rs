@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::node::Node;
 use common::raft_mode::BackgroundJob;
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 /// So little that the deletion of two keys is a job, and a step applies two entries.
 const COST_MAX: u64 = 50;

@@ -1,19 +1,20 @@
 //! Applies the log's commands to the [`Model`].
 
-use super::Model;
-use common::key::Key;
 use common::kv::command::Command;
 use common::kv::outcome::OpOutcome;
 use common::kv::outcome::{Outcome, Refused};
 use common::kv::store::Item;
-use common::modes::{Mode, Rule};
-use common::ops::admin::ModeSet;
-use common::ops::compare::{Compare, Conditions, Relation, Target};
-use common::ops::keys::{Compact, Delete, Get, Incr, Put, Range, Selection};
-use common::ops::locks::{LeaseGrant, NamedLease, Unlock};
-use common::ops::put_many::PlainPut;
-use common::ops::request::Request;
-use common::ops::txn::Txn;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::keys::{Compact, Delete, Get, Incr, Put, Range, Selection};
+use distdb_protocol::ops::locks::{LeaseGrant, NamedLease, Unlock};
+use distdb_protocol::ops::put_many::PlainPut;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::Txn;
+
+use super::Model;
 
 type ModelOutcome = Result<Outcome, Refused>;
 

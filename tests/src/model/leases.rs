@@ -1,11 +1,11 @@
 //! Leases and locks in the [`Model`].
 
-use common::identity::LeaseId;
-use common::key::Key;
 use common::kv::lock::Claim;
 use common::kv::outcome::{Outcome, Refused};
-use common::ops::locks::{Claimant, Lock};
-use common::ops::watching::EventKind;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::{Claimant, Lock};
+use distdb_protocol::ops::watching::EventKind;
 
 use super::{Model, ModelLease, ModelOutcome};
 

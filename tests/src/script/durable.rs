@@ -32,8 +32,7 @@ mod transcript;
 use std::error::Error;
 use std::time::Duration;
 
-use common::modes::Mode;
-
+use distdb_protocol::modes::Mode;
 use harness::DurableHarness;
 
 /// The result of a command. An error fails the script.

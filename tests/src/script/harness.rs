@@ -10,16 +10,15 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-
 use common::cluster::joining::Reception;
-use common::identity::{ClusterId, NodeId};
-use common::key::Key;
-use common::modes::Mode;
 use common::node::{Message, Node};
-use common::ops::request::{Call, Request};
 use common::protocol::{Input, Outbox, Protocol, RequestId, Task};
-use common::time::Time;
-use common::value::Value;
+use distdb_protocol::identity::{ClusterId, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
 
 use crate::check::{Checks, Network, convergence};
 use crate::describe::Names;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use common::identity::NodeId;
 use common::node::{Node, Snapshot, Task};
 use common::protocol::Input;
 use common::storage::is_full;
 use common::storage::snapshot::Content;
-use common::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 
 use super::credentials::HIDEOUT;
 use super::network::Packet;

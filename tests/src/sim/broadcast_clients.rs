@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use common::key::Key;
-use common::ops::Id;
-use common::ops::admin::{Cancel, Sync, Watch};
-use common::ops::condition::Condition;
-use common::ops::keys::{Range, Selection};
-use common::ops::request::{Call, Request};
 use common::protocol::{Input, RequestId};
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::{Cancel, Sync, Watch};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::keys::{Range, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 
 use super::world::{ScheduledEvent, World};
 

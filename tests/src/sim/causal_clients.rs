@@ -1,28 +1,29 @@
 //! The clients of causal mode. Each sends one request at a time, to any node.
 //!
-//! Most requests belong to a session of the client library, `common::client::session`. Some writes
-//! also use the library's retries, which go to the same node, even after it has restarted.
-//! [`crate::check::causal`] checks the requests and answers.
+//! Most requests belong to a session of the client library, `distdb_protocol::client::session`.
+//! Some writes also use the library's retries, which go to the same node, even after it has
+//! restarted. [`crate::check::causal`] checks the requests and answers.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-
 use common::check::Violation;
-use common::client::Policy;
-use common::client::retry::{Attempts, RequestIds, Step};
-use common::client::session::{self, Seen};
-use common::modes::{Resolver, Rule};
-use common::ops::Id;
-use common::ops::acks::Acks;
-use common::ops::admin::{Explain, ModeSet, Sync, Watch};
-use common::ops::condition::Condition;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Range, Resolve, Selection};
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Input, RequestId};
-use common::value::Value;
+use distdb_protocol::client::Policy;
+use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
+use distdb_protocol::client::session::{self, Seen};
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::admin::{Explain, ModeSet, Sync, Watch};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::keys::{
+    Conflicts, Delete, Element, Get, Incr, Put, Range, Resolve, Selection,
+};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 use serde::de::IgnoredAny;
 
 use super::raft_clients::{CALLERS, TIMEOUT, line_of, lost};
@@ -45,7 +46,7 @@ pub(super) struct CausalClients {
 #[derive(Debug, Default)]
 struct CausalClient {
     /// When it does something; what was planned before does not count.
-    turn: common::time::Time,
+    turn: distdb_protocol::time::Time,
     /// Made for its first write.
     ids: Option<RequestIds>,
     seen: Seen,

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use common::causal::Causal;
-use common::clock::VectorClock;
-use common::identity::NodeId;
-use common::key::Key;
-use common::node::Node;
-use common::ops::acks::Acks;
-use common::ops::keys::Put;
-use common::ops::request::Request;
-use common::value::Value;
-
 use common::check::Violation;
+use common::node::Node;
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::world::World;
 

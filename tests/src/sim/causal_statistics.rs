@@ -1,10 +1,10 @@
 //! Counts the events of causal mode, to show that the simulations exercise them.
 
 use common::causal::message::Message as Causal;
-use common::identity::NodeId;
 use common::node::{Message, Node};
 use common::observe::{CausalEvent, Event};
 use common::protocol::Outbox;
+use distdb_protocol::identity::NodeId;
 
 use super::world::World;
 

@@ -1,17 +1,16 @@
 //! Selects the checkers for a run.
 
 use common::causal::Causal;
-use common::identity::NodeId;
+use common::check::Violation;
 use common::node::{Node, Record};
 use common::protocol::Outbox;
-
-use crate::check::causal::CausalChecks;
-use crate::check::raft::RaftChecks;
-use crate::check::{self, Checks};
-use common::check::Violation;
+use distdb_protocol::identity::NodeId;
 
 use super::lab::Lab;
 use super::profile::Profile;
+use crate::check::causal::CausalChecks;
+use crate::check::raft::RaftChecks;
+use crate::check::{self, Checks};
 
 /// The checkers of the lab.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::Reception;
-use common::identity::NodeId;
 use common::protocol::Input;
+use distdb_protocol::identity::NodeId;
 
 use super::network::{Arrival, ConnectionId, End, Packet, Side};
 use super::world::{ScheduledEvent, World};
@@ -25,8 +25,8 @@ pub(super) struct Dial {
 }
 
 impl World {
-    /// Dials all members that are not connected. Without a cluster, and as long as one is missing, it
-    /// also asks whom it was told to join by.
+    /// Dials all members that are not connected. Without a cluster, and as long as one is missing,
+    /// it also asks whom it was told to join by.
     pub(super) fn look_around(&mut self, index: usize) {
         let machine = &self.machines[index];
         let Some(node) = machine.host.node() else {

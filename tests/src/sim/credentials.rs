@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::check::Violation;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::Reception;
-use common::identity::{InvitationId, Keys, NodeId, NodeName, PublicKey};
-use common::invitation::{Ticket, Verifier};
 use common::node::{Node, Task};
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::trust::{Invite, RotateKey};
 use common::protocol::{Answer, Input, Outbox, RequestId};
-use common::time::{Time, millis};
+use distdb_protocol::identity::{InvitationId, Keys, NodeId, NodeName, PublicKey};
+use distdb_protocol::invitation::{Ticket, Verifier};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::trust::{Invite, RotateKey};
+use distdb_protocol::time::{Time, millis};
 
 use super::lab::Lab;
 use super::world::World;
@@ -86,7 +86,8 @@ impl Credentials {
 }
 
 impl World {
-    /// Gets a machine a new token from one of its seeds, now and then, if the two don't know each other.
+    /// Gets a machine a new token from one of its seeds, now and then, if the two don't know each
+    /// other.
     pub(super) fn provide_token(&mut self, index: usize, seeds: &[usize]) {
         if self.machines[index].is_stranger
             || self.trust.due.get(&index).is_some_and(|due| self.now < *due)

@@ -4,10 +4,10 @@
 //! The reports use their own random generator, and are added to rounds of the event loop that
 //! happen anyway. So they do not change the faults of a seed.
 
-use common::identity::{InvitationId, NodeId};
 use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::node::{Input, Node};
-use common::ops::backup::LastBackup;
+use distdb_protocol::identity::{InvitationId, NodeId};
+use distdb_protocol::ops::backup::LastBackup;
 
 use super::dice::Dice;
 use crate::host::key_of;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 /// Things that will happen. Of two at the same time, the one that was put down first comes first.
 #[derive(Debug)]

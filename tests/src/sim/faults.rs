@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use common::protocol::Input;
-use common::time::Time;
-
-use crate::disk::DiskFailure;
+use distdb_protocol::time::Time;
 
 use super::network::Side;
 use super::world::{ScheduledEvent, World};
+use crate::disk::DiskFailure;
 
 /// A kind of fault that happens by itself from time to time, and what ends one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
-use common::key::Key;
 use common::kv::state::State;
 use common::node::{Input, Node};
-use common::ops::Id;
-use common::ops::admin::{Cancel, FilteredWatch, Watch};
-use common::ops::failure::ErrorCode;
-use common::ops::range_watch::{Progress, WatchRange};
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::span::Span;
-use common::ops::watching::{EventKind, EventKinds, WatchLine};
 use common::protocol::{Answer, RequestId};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::{Cancel, FilteredWatch, Watch};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::range_watch::{Progress, WatchRange};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKind, EventKinds, WatchLine};
 
 use super::dice::Dice;
 use super::statistics::Statistics;

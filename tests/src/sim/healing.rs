@@ -1,18 +1,17 @@
 //! The final phase of a run in broadcast mode: faults stop, and the liveness guarantees are
 //! checked. The other modes reuse some of these steps.
 
+use common::check::Violation;
 use common::cluster::hello::PROTOCOL;
 use common::node::{HostFacts, Node};
-use common::ops::admin::Sync;
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Input, RequestId};
-use common::time::Time;
-
-use crate::check::convergence;
-use common::check::Violation;
+use distdb_protocol::ops::admin::Sync;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::Time;
 
 use super::world::World;
+use crate::check::convergence;
 
 /// For how many election timeouts a cluster without faults may take to be whole. A node looks for
 /// others for ten of them before it serves in doubt; the rest is for those that wait for it.

@@ -11,11 +11,11 @@ use std::fmt;
 use std::time::Duration;
 
 use common::check::Violation;
-use common::key::Key;
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use network::{LargeCluster, TrafficCounts, id_of};
 
 use super::lab::Lab;
-use network::{LargeCluster, TrafficCounts, id_of};
 
 /// How long each of the scenes lasts that count messages or mistakes.
 const SCENE: Duration = Duration::from_secs(10);

@@ -11,24 +11,24 @@ mod link;
 use std::time::Duration;
 
 use common::check::Violation;
-use common::client::lease::{KeepAlive, Validity};
-use common::client::lock::Claim;
-use common::client::retry::{Attempts, RequestIds, Step};
-use common::client::{Error, Machine, Patience};
-use common::key::Key;
-use common::ops::failure::Applied;
-use common::ops::locks::{LeaseGrant, Lock, NamedLease};
-use common::ops::reply::Lease;
-use common::ops::request::{Call, Request};
 use common::protocol::{Answer, RequestId};
-use common::time::{Time, millis};
+use distdb_protocol::client::lease::{KeepAlive, Validity};
+use distdb_protocol::client::lock::Claim;
+use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
+use distdb_protocol::client::{Error, Machine, Patience};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::locks::{LeaseGrant, Lock, NamedLease};
+use distdb_protocol::ops::reply::Lease;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::{Time, millis};
+use link::HolderConnection;
 
 use super::machine::Clock;
 use super::raft_clients::{CALLERS, lost, policy};
 use super::txn_and_lease_requests::LEASES;
 use super::world::{ScheduledEvent, World};
 use crate::check::raft::leases::LeaseBelief;
-use link::HolderConnection;
 
 const HOLDERS: usize = 3;
 

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use common::cluster::hello::{Hello, Relation};
-use common::identity::NodeId;
 use common::node::Node;
-use common::time::Time;
-
-use crate::host::Host;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 
 use super::network::ConnectionId;
+use crate::host::Host;
 
 /// A clock of its own: those of two machines have nothing to do with each other, and may not even
 /// be equally fast.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::cluster::hello::Hello;
-use common::identity::NodeId;
 use common::node::Message;
-use common::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 
 use super::dice::Dice;
 use super::profile::Profile;

@@ -4,10 +4,10 @@
 
 use common::broadcast::FOUND_PATIENCE;
 use common::check::Violation;
-use common::key::Key;
-use common::ops::keys::Selection;
-use common::ops::request::Request;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::world::World;
 

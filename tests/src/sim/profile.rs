@@ -7,11 +7,10 @@
 use std::time::Duration;
 
 use common::config::Seating;
-use common::modes::Mode;
-
-use crate::host::{HeartbeatTiming, Setup};
+use distdb_protocol::modes::Mode;
 
 use super::dice::Dice;
+use crate::host::{HeartbeatTiming, Setup};
 
 mod causal;
 mod placement;

@@ -1,21 +1,21 @@
 //! The clients of raft mode. Each sends one request at a time, to any node, and records the answer.
 //!
-//! Some writes use the retries of the client library, `common::client::retry`, which the simulator
-//! drives. The other requests are sent once, and have no request id.
+//! Some writes use the retries of the client library, `distdb_protocol::client::retry`, which the
+//! simulator drives. The other requests are sent once, and have no request id.
 //! [`crate::check::raft::clients`] checks the requests and answers.
 
 use std::time::Duration;
 
 use common::check::Violation;
-use common::client::retry::{Attempts, RequestIds, Step};
-use common::client::{Error, ErrorKind, Policy};
 use common::kv::command::Tag;
-use common::ops::Id;
-use common::ops::failure::Applied;
-use common::ops::reply::ReplyLine;
-use common::ops::request::{Call, OnceId};
 use common::protocol::{Answer, Input, RequestId};
-use common::time::Time;
+use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
+use distdb_protocol::client::{Error, ErrorKind, Policy};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::{Call, OnceId};
+use distdb_protocol::time::Time;
 use serde::de::IgnoredAny;
 
 use super::lab::Lab;

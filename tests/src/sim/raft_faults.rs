@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use common::clock::Dot;
-use common::clock::context::Context;
-use common::identity::NodeId;
-use common::key::Key;
-use common::ops::admin::{OfMember, TransferLeader};
-use common::ops::keys::{Put, Selection};
-use common::ops::request::{Call, Request};
 use common::protocol::Input;
-use common::value::Value;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::keys::{Put, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 
 use super::faults::SimulatedFault;
 use super::lab::Lab;
@@ -47,8 +47,8 @@ impl World {
         }
     }
 
-    /// Somebody stores long names, which may have to wait for a leader, or for a write that is yet to
-    /// come; or a short request has all of them go.
+    /// Somebody stores long names, which may have to wait for a leader, or for a write that is yet
+    /// to come; or a short request has all of them go.
     fn hoard(&mut self, at: usize) {
         if self.lab == Lab::Broadcast {
             return; // It keeps no keys on its disk.
@@ -149,8 +149,8 @@ impl World {
     }
 
     /// Whether the cluster lives on without the disk of `victim`: of each configuration that any
-    /// node has, a majority of the voters is on other disks, and up. Learners that are lost count as
-    /// voters: they may be about to be some.
+    /// node has, a majority of the voters is on other disks, and up. Learners that are lost count
+    /// as voters: they may be about to be some.
     pub(super) fn can_spare(&self, victim: usize) -> bool {
         if self.lab == Lab::Broadcast {
             return true;

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::check::Violation;
-use common::identity::NodeId;
-use common::key::Key;
 use common::node::Node;
-use common::ops::bytes;
-use common::ops::failure::ErrorCode;
-use common::ops::reply::{Item, Reply};
-use common::ops::request::Request;
 use common::protocol::{Answer, Input};
 use common::raft::{FED_MAX, Raft};
 use common::raft_mode::RaftMode;
-use common::time::Time;
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::{Item, Reply};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
 
 use super::machine::Machine;
 use super::world::World;
@@ -29,8 +29,8 @@ const HEALING_TIMEOUTS_MAX: u32 = 60;
 /// A member whose links kept breaking gets its vote only after so many more.
 const PROBATION_TIMEOUTS_MAX: u32 = 60;
 
-/// In so many election timeouts a leader that dies is replaced: the first passes in silence, and votes
-/// may be split several times.
+/// In so many election timeouts a leader that dies is replaced: the first passes in silence, and
+/// votes may be split several times.
 const ELECTION_MAX: u32 = 12;
 
 /// How many terms may begin after all faults have ended.
@@ -174,7 +174,8 @@ impl World {
 
     /// All nodes hold what was committed, and clients were told so.
     pub(super) fn judge_logs(&mut self) -> Result<(), Violation> {
-        // A commit may be under way just now, or a watch may be catching up. What is wrong stays so.
+        // A commit may be under way just now, or a watch may be catching up. What is wrong stays
+        // so.
         let until = self.now + self.profile.pace.election_timeout;
         loop {
             match self.compare_logs() {

@@ -5,18 +5,16 @@
 //! states.
 
 use bytes::Bytes;
-
-use common::key::Key;
-use common::modes::{Resolver, Rule};
-use common::ops::admin::{Explain, ModeSet, Watch};
-use common::ops::condition::Condition;
-use common::ops::keys::{Range, Read, Selection};
-use common::ops::request::Request;
-use common::value::Value;
-
-use crate::check::raft::clients::ClientOperation;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::admin::{Explain, ModeSet, Watch};
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::keys::{Range, Read, Selection};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::world::World;
+use crate::check::raft::clients::ClientOperation;
 
 const CAUSAL: Rule = Rule::Causal(Resolver::Siblings);
 

@@ -8,18 +8,18 @@
 use std::time::Duration;
 
 use common::check::Violation;
-use common::identity::LeaseId;
-use common::key::Key;
 use common::node::Node;
-use common::ops::admin::TransferLeader;
-use common::ops::keys::Selection;
-use common::ops::locks::{LeaseGrant, Lock, NamedLease};
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::status::MemberProgress;
 use common::protocol::{Answer, Input, RequestId};
-use common::time::millis;
-use common::value::Value;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::locks::{LeaseGrant, Lock, NamedLease};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::millis;
+use distdb_protocol::value::Value;
 
 use super::world::World;
 

@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-use xxhash_rust::xxh3::Xxh3;
-
 use common::check::Violation;
-use common::identity::{NodeId, NodeName};
 use common::observe::Observed;
-use common::time::Time;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::time::Time;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::trace::Line;
 
@@ -71,7 +70,8 @@ impl Recorder {
         self.trace.is_some()
     }
 
-    /// A traced run goes on after a node has done wrong: only its effect on others shows in a trace.
+    /// A traced run goes on after a node has done wrong: only its effect on others shows in a
+    /// trace.
     pub(super) fn defer(&mut self, verdict: Result<(), Violation>) -> Result<(), Violation> {
         if !self.is_tracing() {
             return verdict;

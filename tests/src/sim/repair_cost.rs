@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use common::broadcast::message::Message as Broadcast;
 use common::check::Violation;
-use common::identity::NodeId;
-use common::key::Key;
 use common::node::Message;
-use common::ops::request::Request;
 use common::protocol::Envelope;
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::world::World;
 

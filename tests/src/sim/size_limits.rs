@@ -1,22 +1,21 @@
 //! Checks size limits. In some runs, called storms, clients send requests at the limits of
-//! [`common::sizes`]. The nodes' messages, answers and records must stay within those limits.
-
-use common::identity::NodeId;
-use common::modes::Mode;
-use common::node::Message;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::reply::{Header, ReplyLine};
-use common::ops::request::{Call, Request};
-use common::peer::frame;
-use common::protocol::Answer;
-use common::sizes::{ANSWER_BYTES_MAX, FRAME_BYTES_MAX, LINE_BYTES_MAX};
+//! [`distdb_protocol::sizes`]. The nodes' messages, answers and records must stay within those
+//! limits.
 
 use common::check::Violation;
-
-use crate::bounds::Bounds;
+use common::node::Message;
+use common::peer::frame;
+use common::protocol::Answer;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reply::{Header, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::{ANSWER_BYTES_MAX, FRAME_BYTES_MAX, LINE_BYTES_MAX};
 
 use super::lab::Lab;
 use super::world::World;
+use crate::bounds::Bounds;
 
 /// Whether a seed is one: every tenth.
 pub(super) fn is_storm(lab: Lab, seed: u64) -> bool {

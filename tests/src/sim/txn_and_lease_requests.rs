@@ -6,22 +6,21 @@
 
 use std::time::Duration;
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::compare::{Compare, Conditions, Relation, Target};
-use common::ops::keys::{Compact, Diff, Get, History, Incr, Moment, Put};
-use common::ops::locks::{
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::keys::{Compact, Diff, Get, History, Incr, Moment, Put};
+use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, Lock, NamedLease, Sharing, Unlock,
 };
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Scan};
-use common::ops::span::Span;
-use common::ops::transaction::{Comparison, Step, Transaction};
-use common::ops::txn::Txn;
-
-use crate::check::raft::clients::ClientOperation;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Comparison, Step, Transaction};
+use distdb_protocol::ops::txn::Txn;
 
 use super::world::World;
+use crate::check::raft::clients::ClientOperation;
 
 /// The names of leases; all clients use them.
 pub(super) const LEASES: usize = 4;

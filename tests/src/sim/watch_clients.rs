@@ -1,19 +1,19 @@
-//! Simulated clients that watch keys through the client library, `common::client::watch`. The
-//! simulator drives the library, and sometimes closes its connection.
+//! Simulated clients that watch keys through the client library, `distdb_protocol::client::watch`.
+//! The simulator drives the library, and sometimes closes its connection.
 //! [`crate::check::raft::watches`] checks the events that the clients receive.
 
 use std::time::Duration;
 
-use common::client::watch::{Changes, Event, Watches};
-use common::client::{Error, ErrorKind, Machine, Output};
-use common::ops::admin::Watch;
-use common::ops::keys::Selection;
-use common::ops::range_watch::WatchRange;
-use common::ops::request::{Call, Request};
-use common::ops::span::Span;
-use common::ops::watching::Events;
 use common::protocol::{Answer, Input, RequestId};
-use common::time::Time;
+use distdb_protocol::client::watch::{Changes, Event, Watches};
+use distdb_protocol::client::{Error, ErrorKind, Machine, Output};
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::WatchRange;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::Events;
+use distdb_protocol::time::Time;
 
 use super::raft_clients::{line_of, policy};
 use super::world::{ScheduledEvent, World};

@@ -4,13 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::identity::{ClusterId, NodeId, NodeName};
-use common::protocol::{Answer, Group, Input, RequestId};
-use common::time::Time;
-
-use crate::describe::Names;
-use crate::host::{Host, Setup, StartError};
 use common::check::Violation;
+use common::protocol::{Answer, Group, Input, RequestId};
+use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::time::Time;
 
 use super::background_tasks::BackgroundTask;
 use super::broadcast_clients::BroadcastClients;
@@ -34,12 +31,14 @@ use super::repair_cost::{self, PairTraffic};
 use super::size_limits;
 use super::statistics::Statistics;
 use super::watch_clients::WatchClients;
+use crate::describe::Names;
+use crate::host::{Host, Setup, StartError};
 
 /// Where peers reach a machine at first.
 const PORT: u64 = 7_101;
 
-/// Of so many seeds one is held against the plain model of the state. The model knows no bounds, which
-/// storms are about.
+/// Of so many seeds one is held against the plain model of the state. The model knows no bounds,
+/// which storms are about.
 const MODELLED_EVERY: u64 = 5;
 
 /// In broadcast mode, all wall clocks start so far after the hosts' epoch. That is in 2027: a

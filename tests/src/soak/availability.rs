@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::reply;
-use common::ops::request::{Call, Request};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::cluster::client::{Client, key, text};
 

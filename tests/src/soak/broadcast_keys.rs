@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::ops::keys::Selection;
-use common::ops::reply::{self, Delete};
-use common::ops::request::{Call, Request};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{self, Delete};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::admin::TransferLeader;
-use common::ops::cluster::Transferred;
-use common::ops::fault::{Direction, FaultKind};
-use common::ops::request::{Call, Request};
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::fault::{Direction, FaultKind};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::cluster::causal;
 use crate::cluster::client::{key, text};

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::identity::LeaseId;
-use common::ops::compare::Conditions;
-use common::ops::keys;
-use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Unlock};
-use common::ops::reply::{self, Claimed, Lease, Unlocked};
-use common::ops::request::{Call, Request};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys;
+use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Unlock};
+use distdb_protocol::ops::reply::{self, Claimed, Lease, Unlocked};
+use distdb_protocol::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, key, text};

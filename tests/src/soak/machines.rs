@@ -6,12 +6,12 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::admin::OfMember;
-use common::ops::keys::{self, Selection};
-use common::ops::reply::{self, Delete, Get};
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::keys::{self, Selection};
+use distdb_protocol::ops::reply::{self, Delete, Get};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 
 use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text};

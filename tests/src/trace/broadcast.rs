@@ -17,7 +17,7 @@ mod corrupt;
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::broadcast::heartbeat::mesh_of;
-use common::identity::{Incarnation, NodeId};
+use distdb_protocol::identity::{Incarnation, NodeId};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -230,7 +230,8 @@ impl Converter {
     }
 
     fn version(&self, line: &Line) -> Result<Value, String> {
-        let common::clock::version::Version { clock, node, incarnation } = member(line, "version")?;
+        let distdb_protocol::clock::version::Version { clock, node, incarnation } =
+            member(line, "version")?;
         Ok(json!([clock, self.node(node)?, incarnation.0]))
     }
 

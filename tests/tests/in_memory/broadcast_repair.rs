@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use common::config::Seating;
-use common::key::Key;
-use common::modes::Mode;
 use common::node::HostFacts;
-use common::ops::admin::ModeSet;
-use common::ops::keys::Selection;
-use common::ops::request::Request;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 use tests::host::HeartbeatTiming;
 
 use super::{BEAT, Fleet, ThinLink};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::identity::NodeId;
+use distdb_protocol::identity::NodeId;
 
 use super::Fleet;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::identity::NodeId;
-use common::ops::request::{Call, OPERATION_NAMES};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::request::{Call, OPERATION_NAMES};
 use tests::bounds::Bounds;
 use tests::sim::dice::Dice;
 

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::identity::{ClusterId, NodeId};
-use common::modes::Mode;
 use common::node::Node;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::reply::Reply;
-use common::ops::request::Call;
 use common::protocol::{Answer, Input, Protocol, RequestId};
-use common::time::Time;
+use distdb_protocol::identity::{ClusterId, NodeId};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::time::Time;
 use tests::host::{HeartbeatTiming, Host, Setup};
 
 /// A node alone, whose clients are answered in time.

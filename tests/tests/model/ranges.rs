@@ -1,17 +1,16 @@
 //! Random general transactions.
 
+use distdb_protocol::ops::keys::Incr;
+use distdb_protocol::ops::put_many::{PlainPut, PutMany};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Assign, Comparison, Step, Transaction};
 use proptest::bool::weighted;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-
-use common::ops::keys::Incr;
-use common::ops::put_many::{PlainPut, PutMany};
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Scan, Sort};
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 
 use super::{any_compare, any_key, any_lease, any_prefix, any_value};
 

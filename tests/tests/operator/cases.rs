@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use common::config::Seating;
-use common::ops::placement::LeaderZone;
-use common::ops::request::Request;
+use distdb_protocol::ops::placement::LeaderZone;
+use distdb_protocol::ops::request::Request;
 use tests::host::HeartbeatTiming;
 
 use super::faults::FaultKind;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
-use common::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
 
 use super::{OperatedFleet, PROBATION_MAX, RECOVERY_MAX, REPLACEMENT_MAX, SYNCS_MAX};
 

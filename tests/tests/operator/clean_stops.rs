@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use common::identity::NodeId;
+use distdb_protocol::identity::NodeId;
 
 use super::faults::FaultKind;
 use super::{AFTER_STOP, FAILOVER_MAX, OperatedFleet, SYNCS_MAX, beats};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::Survey;
 use common::node::Findings;
-use common::ops::admin::Explain;
+use distdb_protocol::ops::admin::Explain;
 
 use super::{Write, has};
 use crate::in_memory::Fleet;

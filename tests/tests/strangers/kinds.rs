@@ -15,17 +15,11 @@ use common::causal::hybrid::Timestamp;
 use common::causal::message as causal;
 use common::causal::message::{Ack, Beat, Message as Causal};
 use common::causal::write::Write as CausalWrite;
-use common::clock::version::Version;
-use common::clock::{Dot, VectorClock};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
-use common::identity::{Incarnation, InvitationId, LeaseId, NodeId};
-use common::invitation::{Denial, Ticket};
-use common::key::Key;
 use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::kv::command::{Command, Origin};
 use common::node::Message;
-use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
 use common::raft::message::{Append, Appended, Message as Raft, Relayed};
@@ -33,8 +27,14 @@ use common::raft_mode::message::{
     Answered, Ask, LeasePoll, LeaseQuestion, Message as RaftMode, Newcomer,
 };
 use common::storage::FreeSpace;
-use common::term::{Ballot, EntryId, Index, Match, Term};
-use common::value::Value;
+use distdb_protocol::clock::version::Version;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::{Incarnation, InvitationId, LeaseId, NodeId};
+use distdb_protocol::invitation::{Denial, Ticket};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::{Ballot, EntryId, Index, Match, Term};
+use distdb_protocol::value::Value;
 
 /// Above all that a young cluster has reached.
 const HIGH: u64 = 1 << 30;

@@ -1,12 +1,13 @@
 use std::io;
 
+use distdb_protocol::modes::Resolver;
+use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::term::Stamp;
+
 use super::*;
 use crate::backup::restore;
 use crate::kv::command::{Command, Origin};
-use crate::modes::Resolver;
-use crate::ops::locks::Sharing;
-use crate::ops::request::Call;
-use crate::term::Stamp;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 

@@ -7,22 +7,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::backup::{Backup, BackupPiece};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::Time;
 
 use crate::backup::directory::{Chain, Keep};
 use crate::backup::follow::{Answer, Folder, FollowError, Follower};
 use crate::backup::timeline::{Scan, Span, survey};
 use crate::backup::{Contents, Doubt, RestoreError, Source, restore_moment};
-use crate::identity::ClusterId;
 use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
 use crate::kv::state::State;
-use crate::modes::Mode;
-use crate::ops::backup::{Backup, BackupPiece};
-use crate::ops::failure::ErrorCode;
-use crate::ops::keys::Moment;
-use crate::ops::request::{Call, Request};
-use crate::term::Stamp;
-use crate::time::Time;
 use crate::{broadcast, causal};
 
 /// Small, so that heads and items span several pieces.

@@ -1,11 +1,12 @@
 //! Regression tests for situations in which a continuous backup could lose or invent data.
 
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::{Moment, Read};
+
 use super::fixture::BackupFixture;
 use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};
 use crate::backup::{Contents, Doubt};
-use crate::key::Key;
-use crate::ops::keys::{Moment, Read};
 
 const KEEP: &str = "1h:1h";
 

@@ -1,6 +1,7 @@
 //! Compares random histories of a continuous backup with a model: the list of all states that the
 //! cluster had. `TEST_SEEDS=1000 cargo test -p common random_histories` runs more seeds.
 
+use distdb_protocol::ops::keys::Moment;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -10,7 +11,6 @@ use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};
 use crate::backup::{Contents, Doubt, verify_chain};
 use crate::kv::state::State;
-use crate::ops::keys::Moment;
 
 const KEEP: &str = "12s:3s,40s:10s,10m:25s";
 const OLDER_SPANS_MS: [(u64, u64); 2] = [(40_000, 10_000), (600_000, 25_000)];

@@ -1,11 +1,11 @@
 //! Random histories in which a clock is wrong by hours or decades, in either direction.
 
+use distdb_protocol::ops::keys::Moment;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::fixture::BackupFixture;
 use crate::backup::Doubt;
-use crate::ops::keys::Moment;
 
 const KEEP: &str = "12s:3s,2m:20s";
 const RECENT_MS: u64 = 12_000;

@@ -1,6 +1,10 @@
 //! The donor's side of an incremental repair: it queues its peers' requests, and answers them one
 //! at a time.
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::message::Message;
 use crate::broadcast::repair::differing_buckets::DifferingBuckets;
 use crate::broadcast::repair::message::{
@@ -11,10 +15,7 @@ use crate::broadcast::store::{Store, Write};
 use crate::broadcast::sync_donor::bytes_in_chunk;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
 use crate::hash_tree::{Bucket, HashTree};
-use crate::identity::NodeId;
-use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
-use crate::time::Time;
 
 /// The most keys that a node scans to build one chunk of a repair, so that the scan takes only a
 /// few milliseconds. A scan is needed because the store has no index by hash tree bucket: such an

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::clock::version::CLOCK_PEER_MAX;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::message::{Heard, is_plausible};
 use crate::broadcast::store::Write;
-use crate::clock::version::CLOCK_PEER_MAX;
 use crate::hash_tree::Bucket;
-use crate::identity::NodeId;
-use crate::key::Key;
 
 /// The size of the hash tree that repairs compare: 256 branches, with 65,536 leaves (buckets) in
 /// all.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::message::Message;
 use crate::broadcast::repair::message::{RepairChunk, RepairChunkId, RepairContent, RepairMessage};
 use crate::broadcast::repair::search::SearchProgress;
 use crate::broadcast::sync::TRIES_MAX;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
-use crate::identity::NodeId;
-use crate::time::Time;
 
 impl BroadcastReplica {
     /// Handles a chunk of an incremental repair: compares its hashes with this node's, or merges

@@ -12,12 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::broadcast::invariants::require;
 use crate::broadcast::repair::differing_buckets::DifferingBuckets;
 use crate::broadcast::repair::message::{RepairChunkId, RepairQuery, RepairRequest};
 use crate::broadcast::sync_donor::CHUNK_BYTES_MAX;
-use crate::identity::NodeId;
-use crate::time::Time;
 
 /// The initial and smallest target size of a repair chunk, in bytes. It takes 33 ms at 2 Mbit/s.
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;

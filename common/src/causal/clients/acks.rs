@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::time::Time;
+
 use crate::causal::clients::write_receipt::WriteReceipt;
 use crate::causal::{Causal, CausalTimer, Effects};
-use crate::clock::context::Context;
-use crate::clock::{Dot, VectorClock};
-use crate::identity::{NodeId, NodeName};
 use crate::observe::CausalDetail;
-use crate::ops::acks::Acks;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::Header;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, RequestId};
-use crate::time::Time;
 
 /// The typical length of one vector clock entry as text (`NODE:COUNTER,`). Used to preallocate the
 /// string for a reply's causal context.

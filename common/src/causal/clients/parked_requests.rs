@@ -3,19 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::Actor;
+use distdb_protocol::access::Actor;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::Time;
+
 use crate::causal::message::Message;
 use crate::causal::write::Write;
 use crate::causal::{Causal, CausalTimer, Effects};
-use crate::clock::Dot;
-use crate::clock::context::Context;
-use crate::ops::Id;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::Read;
-use crate::ops::request::{Call, Request};
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
-use crate::time::Time;
 
 /// The most client requests that may be waiting to execute, for example for a write that this node
 /// lacks. Further ones are refused as overload.

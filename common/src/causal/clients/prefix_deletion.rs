@@ -3,21 +3,22 @@
 
 use std::collections::VecDeque;
 
-use crate::access::Actor;
+use distdb_protocol::access::Actor;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::time::Time;
+
 use crate::causal::clients::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
-use crate::clock::Dot;
-use crate::clock::context::Context;
-use crate::key::Key;
 use crate::kv::command::Tag;
-use crate::ops::acks::Acks;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::protocol::RequestId;
 use crate::storage::MAINTENANCE_BYTES;
-use crate::time::Time;
 
 /// The most keys that one batch of a prefix deletion handles. Other requests can run between
 /// batches.

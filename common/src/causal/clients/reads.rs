@@ -2,29 +2,32 @@
 
 use std::ops::Bound;
 
-use crate::causal::resolver::View;
+use distdb_protocol::clock::NODES_MAX;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable, Resolver, Rule};
+use distdb_protocol::ops::admin::Sync;
+use distdb_protocol::ops::bytes::line_bytes;
+use distdb_protocol::ops::conflict::{ConflictingKey, Conflicts, Sibling};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::{self, Range, Read, at_most};
+use distdb_protocol::ops::reply::{Get, Header, Item, List, Reply, Served};
+use distdb_protocol::ops::request::{Request, unknown};
+use distdb_protocol::ops::served::CausalRead;
+use distdb_protocol::resolver::View;
+use distdb_protocol::sizes::{
+    ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX,
+};
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use crate::causal::trace_events::dots;
 use crate::causal::version::Version;
 use crate::causal::{Causal, Effects};
-use crate::clock::NODES_MAX;
-use crate::key::Key;
 use crate::kv::page::{Row, page};
 use crate::kv::watch::newest::Holder;
-use crate::modes::{Mode, ModeTable, Resolver, Rule};
 use crate::observe::CausalDetail;
-use crate::ops::admin::Sync;
-use crate::ops::bytes::line_bytes;
-use crate::ops::conflict::{ConflictingKey, Conflicts, Sibling};
-use crate::ops::failure::Failure;
-use crate::ops::keys::{self, Range, Read, at_most};
-use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
-use crate::ops::request::{Request, unknown};
-use crate::ops::served::CausalRead;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, RequestId};
-use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
-use crate::time::Time;
-use crate::value::Value;
 
 /// The most keys in one reply to a `conflicts` request.
 const CONFLICTS_MAX: usize = 1_000;

@@ -1,19 +1,20 @@
 //! Checks whether a write request may be executed, and whether it is a retry of one that already
 //! was.
 
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Resolver;
+use distdb_protocol::ops::failure::{Applied, DiskFullPeriod, ErrorCode, Failure, disk_full};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::served::CausalWrite;
+use distdb_protocol::resolver;
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
 use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
 use crate::causal::clients::write_request::WriteRequest;
-use crate::causal::resolver;
-use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};
-use crate::modes::Resolver;
-use crate::ops::failure::{Applied, DiskFullPeriod, ErrorCode, Failure, disk_full};
-use crate::ops::request::Request;
-use crate::ops::served::CausalWrite;
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
-use crate::time::Time;
 
 /// The most write requests that may wait for acknowledgements. Further ones that need another
 /// node's acknowledgement are refused.

@@ -1,8 +1,8 @@
 //! The result of a write request. It becomes a reply only when the acknowledgements are known.
 
-use crate::clock::Dot;
-use crate::identity::NodeName;
-use crate::ops::reply::{Count, Delete, Reply, Written};
+use distdb_protocol::clock::Dot;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::reply::{Count, Delete, Reply, Written};
 
 /// The result of a client's write request: the data for its reply, and the id of the last write
 /// that it made. The id is `None` if the request wrote nothing.

@@ -1,11 +1,12 @@
 //! The parts of a client's write request that are the same for all operations.
 
-use crate::access::Actor;
-use crate::clock::context::Context;
+use distdb_protocol::access::Actor;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::time::Time;
+
 use crate::kv::command::Tag;
-use crate::ops::acks::Acks;
 use crate::protocol::RequestId;
-use crate::time::Time;
 
 /// A client's write request, without its operation.
 pub(super) struct WriteRequest {

@@ -3,28 +3,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Resolver;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Selection};
+use distdb_protocol::ops::request::{Call, Request, unknown};
+use distdb_protocol::ops::served::CausalWrite;
+use distdb_protocol::resolver;
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use crate::causal::clients::prefix_deletion::DELETIONS_MAX;
 use crate::causal::clients::reads::SIBLINGS_BYTES_MAX;
 use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
 use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
-use crate::causal::{Causal, Effects, hybrid, resolver};
-use crate::clock::Dot;
-use crate::clock::context::Context;
-use crate::key::Key;
+use crate::causal::{Causal, Effects, hybrid};
 use crate::kv::command::Tag;
 use crate::kv::outcome::Outcome;
-use crate::modes::Resolver;
 use crate::observe::{Arrival, Basis};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{self, Selection};
-use crate::ops::request::{Call, Request, unknown};
-use crate::ops::served::CausalWrite;
 use crate::protocol::RequestId;
-use crate::sizes::VALUE_BYTES_MAX;
-use crate::time::Time;
-use crate::value::Value;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 

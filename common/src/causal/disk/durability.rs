@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+
 use crate::causal::record::Step;
 use crate::causal::{Causal, Effects};
-use crate::clock::VectorClock;
-use crate::clock::context::Context;
-use crate::key::Key;
 use crate::observe::CausalDetail;
 use crate::protocol::held_effects::AwaitedSyncGroup;
 

@@ -1,5 +1,8 @@
 //! Writes the state of causal mode to the disk: a WAL record for each commit, and snapshots.
 
+use distdb_protocol::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
+use distdb_protocol::time::{Time, millis};
+
 use crate::causal::disk::durability::WalRecordSideEffects;
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
@@ -10,10 +13,8 @@ use crate::causal::{Causal, CausalTimer, Effects};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
 use crate::protocol::held_effects::FlushSaveMode;
-use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
-use crate::time::{Time, millis};
 
 /// The counters that decide when causal mode takes its next snapshot.
 #[derive(Debug, Default)]

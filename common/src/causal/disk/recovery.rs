@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::modes::ModeTable;
+use distdb_protocol::time::{Time, Timers};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -21,12 +24,9 @@ use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
 use crate::causal::transfer::state::Transfers;
 use crate::causal::write::Write;
-use crate::clock::VectorClock;
 use crate::config::Config;
 use crate::kv::session::Sessions;
-use crate::modes::ModeTable;
 use crate::storage::FreeSpace;
-use crate::time::{Time, Timers};
 
 /// The reason why the state of causal mode can't be recovered from the disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

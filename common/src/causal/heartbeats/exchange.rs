@@ -1,10 +1,11 @@
 //! Sends this node's heartbeats, and handles those of its peers.
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::{Time, millis};
+
 use crate::causal::message::{Beat, Message};
 use crate::causal::{Causal, CausalTimer, Effects};
-use crate::identity::NodeId;
 use crate::observe::CausalEvent;
-use crate::time::{Time, millis};
 
 /// A state transfer begins after this many consecutive heartbeats in which a peer reports the same
 /// vector clock as this node's, but a different hash of its keys.

@@ -8,11 +8,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::Message;
 use crate::causal::{Causal, CausalTimer, Effects};
-use crate::clock::VectorClock;
-use crate::identity::NodeId;
-use crate::time::Time;
 
 impl Causal {
     /// Permanently stops sending heartbeats on a timer. From now on, they are sent only together

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::cluster::detector::{Detector, Transition};
-use crate::identity::NodeId;
-use crate::time::Time;
 
 /// The sequence numbers of this node's heartbeats, and the failure detectors for the other members.
 ///

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use distdb_protocol::clock::{Dot, NODES_MAX, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::time::Time;
+
 use crate::causal::record::Step;
 use crate::causal::write::{LAMPORT_PEER_MAX, Write};
 use crate::causal::{Causal, Effects};
-use crate::clock::{Dot, NODES_MAX, VectorClock};
-use crate::identity::NodeId;
 use crate::observe::{Arrival, CausalDetail, CausalEvent};
-use crate::ops::watching::EventKind;
 use crate::protocol::Change;
-use crate::time::Time;
 
 /// The most writes that are buffered until their dependencies arrive. A write that is dropped from
 /// the buffer was not acknowledged, so its sender resends it.

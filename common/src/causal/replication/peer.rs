@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use crate::causal::replication::unsent::DelayedClock;
 use crate::causal::{Causal, Effects};
-use crate::clock::{Dot, VectorClock};
-use crate::identity::NodeId;
-use crate::time::Time;
 
 /// The send window: how many bytes of one writer's writes a peer may have left unacknowledged
 /// before sending pauses. More would fill the connection, and delay other messages.

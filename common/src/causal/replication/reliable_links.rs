@@ -17,14 +17,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::{Ack, BEYOND_MAX, Message};
 use crate::causal::replication::peer::{CausalPeer, FLIGHT_BYTES_MAX};
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, CausalTimer, Effects};
-use crate::clock::{Dot, VectorClock};
-use crate::identity::NodeId;
 use crate::observe::CausalDetail;
-use crate::time::Time;
 
 /// The target size of a message with writes. A message ends with the write that reaches this size.
 const MESSAGE_BYTES: usize = 64 * 1024;

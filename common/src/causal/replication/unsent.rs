@@ -10,10 +10,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::time::Time;
+
 use crate::causal::Causal;
-use crate::clock::{Dot, VectorClock};
-use crate::identity::{NodeId, NodeName};
-use crate::time::Time;
 
 /// A write that no other member has after this long is overdue. A healthy link is much faster.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);

@@ -1,13 +1,13 @@
 //! Checks that records on disk and messages to peers stay within their size limits, whatever
 //! clients do. Every test of causal mode applies these checks.
 
+use distdb_protocol::sizes::{
+    ANSWER_BYTES_MAX, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use proptest::prelude::*;
 
 use super::requests::*;
 use super::*;
-use crate::sizes::{
-    ANSWER_BYTES_MAX, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,
-};
 
 fn bytes_of(value: &impl serde::Serialize) -> usize {
     postcard::experimental::serialized_size(value).expect("no unsized part")

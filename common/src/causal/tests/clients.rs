@@ -1,9 +1,10 @@
 //! Sessions: clients that send what they have seen.
 
+use distdb_protocol::ops::failure::ErrorCode;
+
 use super::requests::*;
 use super::*;
 use crate::causal::clients::write_checks::AWAITED_MAX;
-use crate::ops::failure::ErrorCode;
 
 /// L8: "put without context creates false siblings": 1,000 puts in a row through random nodes, by a
 /// client that sends its context.
@@ -72,7 +73,7 @@ fn a_retry_is_told_of_its_own_write() {
     cluster.put(1, "later", "v");
     let retry = cluster.request_tagged(1, request, 1);
     assert_eq!(cluster.acks_of(retry), ["n1", "n2"], "who has the write, not the later one");
-    let dot = |counter| crate::clock::Dot { node: NodeId(1), counter };
+    let dot = |counter| distdb_protocol::clock::Dot { node: NodeId(1), counter };
     let context = cluster.context_of(retry);
     assert!(context.contains(dot(1)) && !context.contains(dot(2)));
 }
@@ -178,7 +179,7 @@ fn a_conflict_is_counted_and_listed_behind_10_000_counters() {
     let id = cluster.request(
         1,
         Request::Conflicts(Conflicts {
-            visible: crate::access::Visible::default(),
+            visible: distdb_protocol::access::Visible::default(),
             prefix: String::new(),
             start: None,
             limit: None,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::clock::Dot;
+
 use super::*;
 use crate::causal::write::tests::write;
-use crate::clock::Dot;
 
 /// A write that no node of these tests has made.
 const UNKNOWN: Dot = Dot { node: NodeId(9), counter: 1 };

@@ -1,7 +1,8 @@
 //! Requests and answers for the tests of causal mode.
 
+use distdb_protocol::ops::bytes::join;
+
 use super::*;
-use crate::ops::bytes::join;
 
 impl CausalTestCluster {
     pub(super) fn request(&mut self, node: u64, request: Request) -> RequestId {

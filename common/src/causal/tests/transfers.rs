@@ -72,7 +72,10 @@ fn a_node_whose_disk_is_lost_comes_back_as_another() {
     cluster.start(4, false);
     let id = cluster.put(4, "k", "too early");
     let reply = cluster.reply(id).and_then(|reply| reply.as_ref().err());
-    assert_eq!(reply.map(|failure| failure.code), Some(crate::ops::failure::ErrorCode::NotReady));
+    assert_eq!(
+        reply.map(|failure| failure.code),
+        Some(distdb_protocol::ops::failure::ErrorCode::NotReady)
+    );
     cluster.connect_all();
     cluster.live(10);
     cluster.put(4, "new", "v");

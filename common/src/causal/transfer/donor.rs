@@ -1,14 +1,15 @@
 //! The donor's side of a state transfer: answers the requests of a peer that fetches this node's
 //! keys.
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::Message;
 use crate::causal::patch::Cursor;
 use crate::causal::transfer::pinned::PinnedSnapshot;
 use crate::causal::tree::BucketSet;
 use crate::causal::{Causal, Effects};
-use crate::identity::NodeId;
 use crate::observe::CausalEvent;
-use crate::time::Time;
 
 /// A node keeps a snapshot for each peer that is fetching its state. It drops the snapshot after
 /// this many election timeouts without a request from that peer.

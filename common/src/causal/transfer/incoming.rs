@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::reply::Synced;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::Message;
 use crate::causal::transfer::staged_state::StagedTransferState;
 use crate::config::Config;
-use crate::identity::{NodeId, NodeName};
-use crate::key::Key;
-use crate::ops::reply::Synced;
 use crate::protocol::RequestId;
-use crate::time::Time;
 
 /// The shortest retry timeout for a request in a state transfer, in heartbeat intervals. The
 /// timeout grows if the peer answers slowly.

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::patch::Cursor;
 use crate::causal::store::Store;
 use crate::causal::tree::{Bucket, BucketSet};
 use crate::causal::version::VERSION_BYTES_MAX;
-use crate::clock::VectorClock;
-use crate::sizes::FRAME_BYTES_MAX;
-use crate::time::Time;
 
 /// The target size of a chunk, in bytes. A chunk ends with the version that reaches this size.
 const CHUNK_BYTES: usize = 384 * 1024;

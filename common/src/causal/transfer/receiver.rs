@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::time::Time;
+
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
 use crate::causal::store::Store;
@@ -10,14 +16,9 @@ use crate::causal::transfer::incoming::{IncomingTransfer, ManualRepair};
 use crate::causal::transfer::staged_state::{MergedTransferChunk, StagedTransferState};
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
-use crate::clock::VectorClock;
-use crate::identity::NodeId;
 use crate::observe::{CausalDetail, CausalEvent};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::Reply;
 use crate::protocol::{Answer, RequestId};
 use crate::storage::FreeSpace;
-use crate::time::Time;
 
 impl Causal {
     /// Begins to fetch the state of `donor`. Does nothing if this node is already receiving a

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::key::Key;
+use distdb_protocol::sizes::DOT_BYTES;
+
 use crate::causal::message::SyncChunk;
 use crate::causal::patch::{Cursor, Patch};
 use crate::causal::store::Store;
 use crate::causal::tree::{Bucket, BucketSet};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
-use crate::clock::VectorClock;
-use crate::key::Key;
-use crate::sizes::DOT_BYTES;
 
 /// Limits how many of this node's versions are compared with one chunk of a state transfer. This
 /// keeps the merge of a chunk from delaying other work.

@@ -1,6 +1,6 @@
 //! The reasons why a node has no cluster yet, as messages for the operator.
 
-use crate::identity::{ClusterId, NodeName};
+use distdb_protocol::identity::{ClusterId, NodeName};
 
 /// Why a node is still waiting, instead of joining or creating a cluster.
 ///

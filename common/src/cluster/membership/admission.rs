@@ -1,13 +1,14 @@
 //! How nodes become members, and how the other members learn of them.
 
+use distdb_protocol::identity::{ClusterId, Keys};
+use distdb_protocol::invitation::Invitation;
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::{Member, Members};
 use crate::cluster::membership::{Membership, MembershipAction, MembershipEvent, MembershipGossip};
-use crate::identity::{ClusterId, Keys};
-use crate::invitation::Invitation;
 use crate::observe::Event;
-use crate::time::Time;
 
 impl Membership {
     /// Stores an invitation or its withdrawal, and sends the change to all connected members.

@@ -7,11 +7,12 @@
 //! So every member always knows the key in use, however long that member was away. Existing
 //! connections stay open.
 
+use distdb_protocol::identity::{Keys, PublicKey};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::trust::Rotating;
+
 use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
-use crate::identity::{Keys, PublicKey};
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::Reply;
-use crate::ops::trust::Rotating;
 
 impl Membership {
     /// The keys of this node.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::Hello;
 use crate::cluster::membership::{Membership, MembershipAction, MembershipEvent, MembershipGossip};
 use crate::cluster::probing::PeerTiming;
-use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::time::Time;
 
 /// How many election timeouts a node may wait for its disk before it lets its peers treat it as
 /// failed. While it saves the membership, it holds back its messages and sends only keep-alives.

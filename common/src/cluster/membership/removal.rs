@@ -7,14 +7,15 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::cluster::MemberChanged;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
+
 use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{Membership, MembershipAction};
-use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::ops::cluster::MemberChanged;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::Reply;
 
 impl Membership {
     /// Whether `node` was a member, and was removed.

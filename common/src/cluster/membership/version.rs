@@ -10,14 +10,15 @@
 //! The version only grows, so no consensus is needed. A cluster with a Raft log stores its version
 //! in that log instead.
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::cluster::Settings;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::membership::{Membership, MembershipGossip};
 use crate::cluster::upgrade::UpgradeReadiness;
-use crate::identity::NodeId;
-use crate::ops::cluster::Settings;
-use crate::ops::failure::Failure;
-use crate::ops::reply::Reply;
-use crate::time::Time;
 
 impl Membership {
     /// Returns the cluster version, or `None` if the cluster has a Raft log or this node has not

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use distdb_protocol::time::Time;
+
 use crate::cluster::probing::{InboundPeerTrafficKind, PeerTiming, Probe, Rumor};
-use crate::time::Time;
 
 /// How many heartbeat intervals the failure detector waits for a peer before it considers the peer
 /// late. This applies both to an answer to a probe, and to the next message of a peer that sends

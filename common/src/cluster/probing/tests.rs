@@ -1,9 +1,10 @@
 //! One prober, with peers that are played by hand. Whole clusters run in
 //! `tests/src/sim/large_cluster.rs`.
 
+use distdb_protocol::modes::Mode;
+
 use super::*;
 use crate::config::{Keeping, Seating};
-use crate::modes::Mode;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::term::EntryId;
+
 use crate::cluster::survey::Knowledge;
-use crate::identity::{NodeId, NodeName};
-use crate::term::EntryId;
 
 /// The history of Raft membership configurations in one node's log. Recovery uses it to infer the
 /// configuration of another node, whose log is shorter.

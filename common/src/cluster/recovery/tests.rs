@@ -1,8 +1,9 @@
 //! The rules of a recovery, one by one. `tests/tests/recovery.rs` tries them on random histories.
 
+use distdb_protocol::clock::Dot;
+use distdb_protocol::identity::{Keys, PublicKey};
+
 use super::*;
-use crate::clock::Dot;
-use crate::identity::{Keys, PublicKey};
 use crate::raft::configuration::{Change, Configuration};
 
 #[test]
@@ -176,7 +177,8 @@ fn plan(own: &Knowledge, running: &[Knowledge], summaries: &[&str]) -> Plan {
     Plan::new(own, &survey, &summaries)
 }
 
-/// The objection on a node whose snapshot has three voters at entry 10, and whose log has `changes`.
+/// The objection on a node whose snapshot has three voters at entry 10, and whose log has
+/// `changes`.
 fn objection_after(changes: &[Change], node: u64, summaries: &[&str]) -> Option<Objection> {
     let first = [add(2, 2), add(3, 3), Change::Promote(NodeId(2)), Change::Promote(NodeId(3))];
     let mut latest = Configuration::alone(NodeId(1), name(1), PublicKey::default());

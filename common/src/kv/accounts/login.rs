@@ -3,11 +3,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use distdb_protocol::ops::etcd_auth::{AuthRefusal, EtcdLogin, SALT_BYTES};
 use hmac_sha256::{HMAC, Hash};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::kv::accounts::{Accounts, EtcdUserAccount};
-use crate::ops::etcd_auth::{AuthRefusal, EtcdLogin, SALT_BYTES};
 
 impl Accounts {
     /// Returns the bcrypt salt of a user's password; `None` if the user is unknown or has no hash,

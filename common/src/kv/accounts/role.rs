@@ -1,8 +1,7 @@
 //! A role: its permissions as they were granted, and the ranges of keys that they add up to.
 
 use bytes::Bytes;
-
-use crate::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdPermission};
+use distdb_protocol::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdPermission};
 
 /// The size limit of a role, which must fit into one snapshot row and into one answer.
 const BYTES_MAX: usize = 1024 * 1024;

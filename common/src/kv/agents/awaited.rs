@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::{LeaseId, NodeName};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::time::millis;
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{LeaseId, NodeName};
 use crate::kv::agents::{ABSENCE_MS_MAX, AGENTS_MAX, Agents};
-use crate::term::Stamp;
-use crate::time::millis;
 
 /// How long an agent's services stay listed after the cluster is restored from a backup, while the
 /// agent has not enrolled again.

@@ -1,9 +1,8 @@
 //! A sparse index of history by key. It is not saved, and it affects only the speed of lookups, not
 //! their results.
 
+use distdb_protocol::key::Key;
 use imbl::OrdMap;
-
-use crate::key::Key;
 
 /// The index that finds a key's past changes lists only about every eighth version of the key. A
 /// lookup reaches the other versions through each change's link to the previous one. Indexing every

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::watching::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::{Author, Event, History, HistoryChangeLocation, index_by_time, set_back_between};
-use crate::key::Key;
 use crate::kv::store::{Item, Store};
-use crate::ops::watching::EventKind;
 
 /// One change from the history of keys, as stored in a snapshot. Only the old value is stored. On
 /// loading, the new value is recovered from the key's next change, or from the key's current value.

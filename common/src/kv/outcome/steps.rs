@@ -1,11 +1,11 @@
 //! The outcomes of the steps of a general transaction.
 
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::scan::Page;
+use distdb_protocol::ops::transaction::{DEPTH_MAX, StepDone};
 use serde::{Deserialize, Serialize};
 
-use crate::key::Key;
 use crate::kv::store::{Head, Item};
-use crate::ops::scan::Page;
-use crate::ops::transaction::{DEPTH_MAX, StepDone};
 
 /// The outcome of one step of a general transaction.
 ///

@@ -1,7 +1,8 @@
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
+use distdb_protocol::value::Value;
+
 use super::*;
 use crate::kv::outcome::OpOutcome;
-use crate::sizes::VALUE_BYTES_MAX;
-use crate::value::Value;
 
 fn tag(client: u128) -> Tag {
     Tag { client, seq: 1 }

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::access::{Actor, ROLE};
-use crate::identity::NodeName;
+use distdb_protocol::access::{Actor, ROLE};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::agents::AgentInvite;
+use distdb_protocol::time::millis;
+
 use crate::kv::agents::{AgentEnrolRequest, SERVICE_HOLD};
 use crate::kv::lease::Lease;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
-use crate::ops::agents::AgentInvite;
-use crate::time::millis;
 
 /// The key prefix under which `distdbctl register` lists services.
 const SERVICES: &str = "services/";

@@ -7,17 +7,18 @@
 
 use std::ops::Bound;
 
-use crate::access::Actor;
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::access::Actor;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::etcd_auth::{AuthQuestion, AuthRefusal, EtcdAccess, EtcdUser, ROOT};
+use distdb_protocol::ops::needs::Need;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::view::{KeyAccess, Keys, LeaseUse};
+
 use crate::kv::accounts::{EtcdUserAccount, PermissionRangeEnd};
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
-use crate::ops::etcd_auth::{AuthQuestion, AuthRefusal, EtcdAccess, EtcdUser, ROOT};
-use crate::ops::needs::Need;
-use crate::ops::request::Request;
-use crate::ops::span::Span;
-use crate::ops::view::{KeyAccess, Keys, LeaseUse};
 
 /// The lowest possible key, which stands for the start of a range that has no lower bound.
 const FIRST_KEY: &[u8] = b"\0";

@@ -3,19 +3,20 @@
 //! The unit of cost is one *look* at a key, about 50 ns. The estimates decide only whether work
 //! runs in the background, and never affect a result.
 
+use distdb_protocol::ops::keys::Compact;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::view::{Action, KeyAccess, Keys};
+use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
+use distdb_protocol::term::Stamp;
+
 use crate::key_map::KeyMapSubtreeSummary;
 use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::state::State;
 use crate::kv::state::range::bounds_of;
 use crate::kv::state::scan::page_len;
-use crate::ops::keys::Compact;
-use crate::ops::request::Request;
-use crate::ops::scan::{Scan, Sort};
-use crate::ops::span::Span;
-use crate::ops::view::{Action, KeyAccess, Keys};
-use crate::sizes::RAFT_VALUE_BYTES_MAX;
-use crate::term::Stamp;
 
 /// The estimated time to change or remove a key, as a multiple of the time to examine one key.
 const WRITE_COST: u64 = 20;

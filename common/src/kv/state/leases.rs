@@ -1,14 +1,15 @@
 //! Commands about leases.
 
-use crate::identity::LeaseId;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::locks::LeaseGrant;
+use distdb_protocol::ops::watching::EventKind;
+
 use crate::kv::command::Origin;
 use crate::kv::history::Author;
 use crate::kv::lease::{LEASES_MAX, Lease};
 use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
-use crate::ops::locks::LeaseGrant;
-use crate::ops::watching::EventKind;
 
 /// The increment by which the search for an unused lease id advances when a candidate is taken.
 pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,12 +1,13 @@
 //! Commands about locks.
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::{Claimant, Lock};
+
 use crate::kv::lease::Lease;
 use crate::kv::lock::{Claim, GrantEvent};
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
-use crate::ops::locks::{Claimant, Lock};
 
 impl State {
     /// Queues a claim to a lock. A lease can claim a lock only once, so a repeated claim returns

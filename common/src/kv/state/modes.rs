@@ -1,9 +1,10 @@
 //! Commands about modes.
 
+use distdb_protocol::modes::{MODES_MAX, Mode, Rule};
+use distdb_protocol::ops::span::Span;
+
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
-use crate::modes::{MODES_MAX, Mode, Rule};
-use crate::ops::span::Span;
 
 impl State {
     /// Checks that `key` is in raft mode. Its mode may have changed since the request was made.

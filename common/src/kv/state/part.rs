@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use distdb_protocol::access::AccessRule;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::invitation::Invitation;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::change::ModeChange;
+use distdb_protocol::modes::{Mode, ModeTable, Rule};
+use distdb_protocol::ops::request::OnceId;
 use serde::{Deserialize, Serialize};
 
-use crate::access::AccessRule;
-use crate::identity::NodeId;
-use crate::invitation::Invitation;
-use crate::key::Key;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::State;
 use crate::kv::store::{Item, Store};
 use crate::kv::{accounts, agents, lease, lock, once, session};
-use crate::modes::change::ModeChange;
-use crate::modes::{Mode, ModeTable, Rule};
-use crate::ops::request::OnceId;
 
 /// The header of a snapshot: the values of the state that are not stored as [`Part`]s.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,10 +1,11 @@
 //! Iterates over and counts ranges of keys, in the current state or at a past revision.
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::span::Span;
+
 use crate::key_map::{KeyBounds, KeyMapSubtreeSummary};
 use crate::kv::state::State;
 use crate::kv::store::Item;
-use crate::ops::span::Span;
 
 pub(super) type KeyRow<'a> = (&'a Key, &'a Item);
 

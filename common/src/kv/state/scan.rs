@@ -2,16 +2,17 @@
 
 use std::cmp::Ordering;
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::{key_line_bytes, line_bytes};
+use distdb_protocol::ops::keys::at_most;
+use distdb_protocol::ops::scan::{Page, Scan, Sort};
+use distdb_protocol::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
+
 use crate::kv::outcome::{Refused, Rows};
 use crate::kv::page::{ITEM_LINE_BYTES, PAGE_ITEMS_MAX};
 use crate::kv::state::State;
 use crate::kv::state::range::KeyRow;
 use crate::kv::store::Item;
-use crate::ops::bytes::{key_line_bytes, line_bytes};
-use crate::ops::keys::at_most;
-use crate::ops::scan::{Page, Scan, Sort};
-use crate::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 
 /// The most bytes of JSON in one page of a scan. It equals the size of the largest possible key and
 /// value, so any item fits on a page.

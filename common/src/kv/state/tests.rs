@@ -6,16 +6,16 @@ mod ranges;
 mod scenarios;
 
 use bytes::Bytes;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Rule;
+use distdb_protocol::ops::keys::{Incr, Selection};
+use distdb_protocol::value::Value;
 use proptest::prelude::*;
 
 use super::part::Assembly;
 use super::*;
-use crate::identity::LeaseId;
-use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
-use crate::modes::Rule;
-use crate::ops::keys::{Incr, Selection};
-use crate::value::Value;
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };
 

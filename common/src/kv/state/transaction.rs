@@ -13,21 +13,22 @@
 
 use std::cmp::Ordering;
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::fenced::FencedTransaction;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Assign, Comparison, Step, Transaction};
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::value::Value;
+
 use crate::kv::history::Author;
 use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused, Rows, StepOutcome};
 use crate::kv::state::scan::RequestWorkBudget;
 use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::Item;
-use crate::ops::compare::{Relation, Target};
-use crate::ops::fenced::FencedTransaction;
-use crate::ops::request::Request;
-use crate::ops::scan::{DeleteRange, Scan};
-use crate::ops::span::Span;
-use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
-use crate::ops::watching::EventKind;
-use crate::value::Value;
 
 /// Limits how many keys a transaction may examine, because all later writes wait while it runs. The
 /// limit is the store's number of keys times this factor, but at least `LOOKS_MIN`.

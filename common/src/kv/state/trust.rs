@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
-use crate::identity::{InvitationId, LeaseId};
-use crate::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
+use distdb_protocol::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
+use distdb_protocol::identity::{InvitationId, LeaseId};
+use distdb_protocol::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
+use distdb_protocol::ops::access::{Allow, Disallow};
+use distdb_protocol::ops::forming::Secrets;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::trust::Invite;
+use distdb_protocol::ops::urls::MemberUrls;
+use distdb_protocol::ops::view::LeaseUse;
+use distdb_protocol::sizes::KEY_BYTES_MAX;
+use distdb_protocol::term::Stamp;
+
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::secrets;
 use crate::kv::state::{EntryApplyContext, State};
-use crate::ops::access::{Allow, Disallow};
-use crate::ops::forming::Secrets;
-use crate::ops::request::Request;
-use crate::ops::trust::Invite;
-use crate::ops::urls::MemberUrls;
-use crate::ops::view::LeaseUse;
-use crate::sizes::KEY_BYTES_MAX;
-use crate::term::Stamp;
 
 impl State {
     pub(super) fn invite(

@@ -5,14 +5,15 @@
 //! compared keys are checked first, and then each operation can fail in order. Results are never
 //! truncated. Members of different versions apply the same entries, so none of this may change.
 
+use distdb_protocol::ops::keys::at_most;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Step, Transaction};
+use distdb_protocol::ops::txn::Txn;
+
 use crate::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use crate::kv::state::scan::RequestWorkBudget;
 use crate::kv::state::transaction::RunningTransaction;
 use crate::kv::state::{EntryApplyContext, State};
-use crate::ops::keys::at_most;
-use crate::ops::span::Span;
-use crate::ops::transaction::{Step, Transaction};
-use crate::ops::txn::Txn;
 
 /// The most keys that one `txn` request may delete by prefix. A transaction that exceeds this is
 /// rolled back. The limit bounds the work that is wasted, which each retry would repeat.

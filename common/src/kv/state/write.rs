@@ -1,16 +1,17 @@
 //! Commands that store and remove keys.
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::{Delete, Put, Selection};
+use distdb_protocol::ops::put_many::{PlainPut, PutMany};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::EventKind;
+
 use crate::kv::history::Author;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::{Item, Writing};
-use crate::ops::compare::Conditions;
-use crate::ops::keys::{Delete, Put, Selection};
-use crate::ops::put_many::{PlainPut, PutMany};
-use crate::ops::span::Span;
-use crate::ops::watching::EventKind;
 
 impl State {
     pub(super) fn put(

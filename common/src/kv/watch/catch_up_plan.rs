@@ -1,9 +1,10 @@
 //! Plans which changes in history a lagging watch reads. If few of them concern the watch, it looks
 //! those up by key, and skips all others.
 
+use distdb_protocol::ops::span::Span;
+
 use crate::kv::history::{Event, History};
 use crate::kv::state::State;
-use crate::ops::span::Span;
 
 /// Looking up one change by its key takes as long as scanning this many changes.
 const SEARCH_COST: usize = 16;

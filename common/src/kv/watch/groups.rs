@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
+
 use crate::kv::watch::OpenWatch;
-use crate::ops::keys::Selection;
-use crate::ops::span::Span;
-use crate::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::watching::Piece;
+
 use crate::kv::history::History;
 use crate::kv::state::State;
 use crate::kv::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
 use crate::kv::watch::newest::UnsentWatchKeyQueue;
 use crate::kv::watch::{OpenWatch, Watches, metas_of};
-use crate::modes::Mode;
-use crate::ops::watching::Piece;
 use crate::protocol::Change;
 use crate::protocol::{Answer, RequestId};
 

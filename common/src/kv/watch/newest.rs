@@ -9,17 +9,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::watching::{EventKind, Events, Piece};
+use distdb_protocol::sizes::{
+    CONTENTS_BYTES_MAX, KEY_BYTES_MAX, NOTED_BYTES_MAX, VALUE_JSON_BYTES_MAX,
+};
+use distdb_protocol::value::Value;
+
 use crate::kv::watch::Watches;
 use crate::kv::watch::groups::{LIVE_BYTES_MAX, LIVE_EVENTS_MAX};
 use crate::kv::watch::lagging::{CATCH_UP_BYTES, CATCH_UP_EVENTS};
-use crate::modes::Mode;
-use crate::ops::keys::Selection;
-use crate::ops::watching::{EventKind, Events, Piece};
 use crate::protocol::Change;
 use crate::protocol::{Answer, RequestId};
-use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX, NOTED_BYTES_MAX, VALUE_JSON_BYTES_MAX};
-use crate::value::Value;
 
 // A lagging watch is sent up to `CATCH_UP_BYTES` at a time, plus the change that crosses that
 // limit. All of this must fit into one message.

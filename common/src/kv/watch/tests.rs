@@ -1,17 +1,18 @@
 mod random;
 mod time_slices;
 
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Compact;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::ops::watching::Joined;
+use distdb_protocol::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
+use distdb_protocol::term::Stamp;
+use distdb_protocol::value::Value;
+
 use super::*;
-use crate::key::Key;
 use crate::kv::command::{Command, Origin};
 use crate::kv::state::State;
-use crate::ops::keys::Compact;
-use crate::ops::request::Request;
-use crate::ops::txn::Txn;
-use crate::ops::watching::Joined;
-use crate::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
-use crate::term::Stamp;
-use crate::value::Value;
 
 const START: Time = Time(Duration::ZERO);
 

@@ -12,12 +12,12 @@
 //! write format 4, from cluster version 2 on. This makes the release that supports only version 1
 //! refuse their files.
 
+use distdb_protocol::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::{MEMBER_BYTES_MAX, MEMBERS_MAX, REMOVED_BYTES_MAX, REMOVED_MAX};
-use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use crate::storage::StorageCorruption;
 
 const MAGIC: [u8; 7] = *b"distdb\0";

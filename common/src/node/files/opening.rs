@@ -2,8 +2,9 @@
 
 use std::io::{self, BufReader, Read};
 
+use distdb_protocol::identity::NodeName;
+
 use crate::broadcast::store::Store;
-use crate::identity::NodeName;
 use crate::node::files::commit::WalCommitRecords;
 use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Found, Identity};

@@ -1,14 +1,16 @@
 mod log_growth;
 mod shared_log;
 
+use distdb_protocol::identity::{ClusterId, Keys, NodeId, NodeName};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{EntryId, Index, Term};
+
 use super::*;
 use crate::broadcast;
 use crate::cluster::members::{MEMBERS_MAX, Member};
-use crate::identity::{ClusterId, Keys, NodeId, NodeName};
-use crate::key::Key;
 use crate::kv::state::State;
 use crate::kv::store::Writing;
-use crate::modes::Mode;
 use crate::node::{Found, Record};
 use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Payload};
@@ -17,7 +19,6 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshot::Content;
 use crate::storage::{Save, StorageError};
-use crate::term::{EntryId, Index, Term};
 
 const SEGMENT_BYTES: u64 = 4_096;
 

@@ -1,11 +1,12 @@
+use distdb_protocol::access::{Actor, User};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::sizes::{CAUSAL_COMMIT_BYTES, UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
+
 use super::*;
-use crate::access::{Actor, User};
-use crate::modes::Mode;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::ops::reply::Reply;
-use crate::ops::request::Call;
 use crate::protocol::{Answer, ReplyFacts, RequestId};
-use crate::sizes::{CAUSAL_COMMIT_BYTES, UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The only node of a cluster, whose syncs end when a test says so.
 struct ManualSyncNode {

@@ -1,8 +1,9 @@
 use std::cell::Cell;
 
+use distdb_protocol::ops::request::Call;
+
 use super::*;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::ops::request::Call;
 use crate::protocol::{Input, Protocol};
 
 fn key(number: u64) -> Key {

@@ -2,12 +2,13 @@ mod large;
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::scan::Page;
+use distdb_protocol::ops::watching::{EventKind, WatchLine};
+
 use super::*;
 use crate::kv::watch::newest::UNREAD_LINES_MAX;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::ops::request::Call;
-use crate::ops::scan::Page;
-use crate::ops::watching::{EventKind, WatchLine};
 use crate::protocol::{Input, Protocol};
 
 /// A single node, with the lines that its clients got.

@@ -1,12 +1,11 @@
 //! Events of causal mode that only `spec/TraceCausal.tla` needs. They are emitted only if the node
 //! is traced.
 
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 use serde::Serialize;
-
-use crate::clock::context::Context;
-use crate::clock::{Dot, VectorClock};
-use crate::identity::NodeId;
-use crate::key::Key;
 
 /// A list of keys, each with the dots (write ids) of its versions.
 pub type KeyDots = Vec<(Key, Vec<Dot>)>;

@@ -18,10 +18,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
-use crate::time::Time;
 
 /// The leader tells the voters how long each absent member has been away, once per election
 /// timeout. If it then leads for this many election timeouts without a new report, the last one is

@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-use crate::identity::{NodeId, NodeName};
+use distdb_protocol::identity::{NodeId, NodeName};
+
 use crate::raft::autopilot::selection::{Basis, Claim, candidates, claim, rank, wanted_voters};
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Reliability, Seat};
 

@@ -15,9 +15,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::{Incarnation, NodeId};
+use distdb_protocol::identity::{Incarnation, NodeId};
+use distdb_protocol::time::Time;
+
 use crate::raft::autopilot::status::Reliability;
-use crate::time::Time;
 
 /// The shortest and the longest probation, in election timeouts. Probation is the time after a
 /// failure during which a member ranks low in the choice of voters.

@@ -13,9 +13,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::{NodeId, NodeName};
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::time::Time;
+
 use crate::raft::configuration::Configuration;
-use crate::time::Time;
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Reservations {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::identity::{NodeId, NodeName};
+use distdb_protocol::identity::{NodeId, NodeName};
 
 /// One member, as this node sees it.
 #[derive(Debug, Clone, Copy)]

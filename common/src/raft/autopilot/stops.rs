@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::NodeId;
-use crate::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 
 /// How long a node that wants to exit waits for the followers to confirm its stop notice.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use distdb_protocol::identity::{NAME_BYTES_MAX, NodeId};
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::config::{Profile, VotingSettings};
-use crate::identity::{NAME_BYTES_MAX, NodeId};
 
 /// An upper bound on the encoded size of one member's id and profile (settings such as its zone).
 /// The fields of [`VoterPlacement`] other than `profiles` also fit into this many bytes together.

@@ -12,9 +12,9 @@
 
 use std::time::Duration;
 
-use crate::ops::status::MemberProgress;
-use crate::term::{Index, Term};
-use crate::time::Time;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::{Index, Term};
+use distdb_protocol::time::Time;
 
 /// A disk counts as hung if a sync takes this long, which is a client's default timeout.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);

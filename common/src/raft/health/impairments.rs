@@ -8,13 +8,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::Time;
+
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
 use crate::raft::health::catch_up::HANG_TIME;
 use crate::raft::message::Impairments;
-use crate::time::Time;
 
 /// A disk counts as slow if a sync takes longer than this. Shorter syncs are acceptable even in an
 /// urgent promotion, when a stopping voter waits to be replaced.

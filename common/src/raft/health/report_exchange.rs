@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::Time;
+
 use crate::raft::message::{HealthReport, Impairments};
-use crate::time::Time;
 
 /// An unhealthy node resends its health report every `REPEAT_PER_MEMBER * members`: once a second
 /// with 10 members. Each report goes to all peers, so the node's message rate does not grow with

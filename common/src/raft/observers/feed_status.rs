@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::disk_latency::AckLatency;
-use crate::term::Index;
-use crate::time::Time;
 
 /// For this many election timeouts after a member has lagged, it is not chosen to relay the log to
 /// observers.

@@ -19,15 +19,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::{Time, millis};
+
 use crate::raft::message::{Append, Message, Relayed};
 use crate::raft::observers::tree::{self, FED_MAX, ObserverNeedingFeeder};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, RaftRole, trace};
-use crate::term::Index;
-use crate::time::{Time, millis};
 
 /// A member lags if it lacks an entry that was committed this many heartbeats ago.
 const LAG_BEATS: usize = 10;

@@ -34,13 +34,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index};
+use distdb_protocol::time::Time;
+
 use crate::raft::append::FedOutcome;
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Message};
 use crate::raft::{Effects, Raft, RaftTimer, SendTiming};
-use crate::term::{EntryId, Index};
-use crate::time::Time;
 
 /// The shortest time between two messages in which a member relays entries to an observer. Batching
 /// the entries pays, because one message costs as much as dozens of entries.

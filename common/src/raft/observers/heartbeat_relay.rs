@@ -12,11 +12,12 @@
 
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::message::{Message, Relayed};
 use crate::raft::{Effects, Raft, SendTiming};
-use crate::term::Index;
-use crate::time::Time;
 
 /// An observer waits longer for a relayed heartbeat the more hops it is from the leader. At most
 /// this many hops count. Longer chains occur only if most members are unfit to relay.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
 
 /// The most observers to which one member relays the log. Observers relay it onward, so from two
 /// followers it reaches 256 members in three hops.

@@ -18,12 +18,13 @@
 //!    and one of them has to move the votes. A leader transfers its leadership only after the wait,
 //!    because on slow disks an election would use up the time that the daemon allows.
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::raft::autopilot::decide;
 use crate::raft::configuration::Configuration;
 use crate::raft::message::Message;
 use crate::raft::{Effects, Raft};
-use crate::time::Time;
 
 impl Raft {
     /// Whether a member is about to stop, or has stopped on purpose.

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::{NodeId, NodeName};
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::{Time, millis};
+
 use crate::raft::autopilot::absences::SeatTimes;
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Seat, Vacancy};
 use crate::raft::configuration::Configuration;
 use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
-use crate::time::{Time, millis};
 
 /// A member whose version sends no health reports counts as catching up if it lacks more than this
 /// many entries.

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::time::Time;
+
 use crate::cluster::hello::Hello;
-use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
 use crate::raft::autopilot::absences::AbsentMember;
 use crate::raft::autopilot::probation::Return;
 use crate::raft::message::{MemberAbsence, Message};
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::time::Time;
 
 /// If a non-voter disconnects without announcing a shutdown, this node keeps offering it to clients
 /// as an endpoint for this long.

@@ -11,12 +11,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
+
 use crate::config::{Profile, VotingSettings};
-use crate::identity::NodeId;
 use crate::raft::autopilot::probation::PROBATION_TIMEOUTS_MIN;
 use crate::raft::message::Message;
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::time::Time;
 
 /// After giving up the leadership because of its slow disk, a node does not volunteer to lead for
 /// this long.

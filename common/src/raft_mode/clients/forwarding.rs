@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::identity::NodeId;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Term;
+
 use crate::protocol::RequestId;
 use crate::raft_mode::message::{Ask, Message};
 use crate::raft_mode::responder::RaftResponder;
-use crate::term::Term;
 
 /// The size of the range of ids that one process uses for the messages it forwards to the leader.
 /// Each process picks its range at random, so that ids are not reused after a restart. No process

@@ -1,8 +1,9 @@
 //! Answers the clients of lock claims, once a claim is granted, has ended or was withdrawn.
 
-use crate::key::Key;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Claimed, Reply};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::{Claimed, Reply};
+
 use crate::protocol::RequestId;
 use crate::raft_mode::clients::{ClientRequests, lock_waiters};
 use crate::raft_mode::responder::RaftResponder;

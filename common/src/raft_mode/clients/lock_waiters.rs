@@ -11,13 +11,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::Time;
+
 use crate::kv::lock::GrantEvent;
 use crate::kv::state::State;
-use crate::ops::request::Request;
 use crate::protocol::RequestId;
-use crate::time::Time;
 
 /// How often a lagging node asks the leader whether its clients' waiting lock requests were
 /// granted. This bounds how long a client holds a lock without being told.

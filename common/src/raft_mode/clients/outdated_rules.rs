@@ -1,9 +1,10 @@
 //! Stops requests that this node has authorized with access rules that may be outdated, because the
 //! node lags behind the leader.
 
-use crate::identity::NodeId;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::request::{Call, Request};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::{Call, Request};
+
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;

@@ -18,13 +18,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::identity::LeaseId;
-use crate::key::Key;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::ops::version::VersionGatedFeature;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::kv::command::{Command, Origin, Proposal};
-use crate::ops::Id;
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::reply::Header;
-use crate::ops::version::VersionGatedFeature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::raft::log::Entry;
@@ -33,8 +36,6 @@ use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::renewal_priority::may_overtake;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
-use crate::term::Index;
-use crate::time::Time;
 
 /// A soft limit on the client requests that wait for an answer on this node. Beyond it, only
 /// connections with very few waiting requests may add more. So greedy clients can't shut out

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::request::Request;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::replica::Replica;
 

@@ -9,14 +9,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::term::Index;
+
 use crate::kv::state::State;
 use crate::protocol::RequestId;
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
-use crate::term::Index;
 
 /// The reads that this node can't answer yet, indexed by what they wait for, such as a log index or
 /// a revision. Only their ids are here; the requests are in `PendingRequests`.

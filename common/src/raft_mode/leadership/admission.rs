@@ -8,20 +8,20 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
+use distdb_protocol::ops::request::{ONCE_BYTES_MAX, Request};
+use distdb_protocol::sizes::UNCOMMITTED_BYTES_MAX;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
 
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::once;
-use crate::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
-use crate::ops::request::{ONCE_BYTES_MAX, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::renewal_priority::may_overtake;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::check_size;
-use crate::sizes::UNCOMMITTED_BYTES_MAX;
 use crate::storage::MAINTENANCE_BYTES;
-use crate::term::Index;
-use crate::time::Time;
 
 /// How long the node keeps reporting "over quota" after it has refused a write for the quota. The
 /// report ends sooner if enough space for that write is freed.

@@ -2,8 +2,8 @@
 //! themselves, and the writes that the leader holds back.
 
 use bytes::Bytes;
+use distdb_protocol::access::Actor;
 
-use crate::access::Actor;
 use crate::kv::command::Origin;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 

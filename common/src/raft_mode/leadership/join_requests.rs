@@ -12,10 +12,11 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::identity::{NodeId, PublicKey};
+use distdb_protocol::invitation::Denial;
+
 use crate::cluster::capacity;
 use crate::cluster::joining::Refusal;
-use crate::identity::{NodeId, PublicKey};
-use crate::invitation::Denial;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft_mode::message::Newcomer;

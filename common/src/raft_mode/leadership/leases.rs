@@ -43,7 +43,10 @@ mod poll;
 
 use std::time::Duration;
 
-use crate::identity::{LeaseId, NodeId};
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::term::{Index, Term};
+use distdb_protocol::time::{Time, millis};
+
 use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::page::PAGE_ITEMS_MAX;
@@ -55,8 +58,6 @@ use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
-use crate::term::{Index, Term};
-use crate::time::{Time, millis};
 
 /// The most leases that one `Expire` entry ends, which limits the entry to about 3 KB.
 const EXPIRED_MAX: usize = 256;

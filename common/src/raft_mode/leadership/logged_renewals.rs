@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::term::Index;
 
-use crate::identity::LeaseId;
 use crate::kv::command::{Origin, Proposal};
 use crate::raft_mode::replica::Replica;
-use crate::term::Index;
 
 /// The lease renewals that this leader has proposed and that may still be unapplied, the latest one
 /// for each lease. A renewal that waits too long is proposed again. Applied ones are removed at the

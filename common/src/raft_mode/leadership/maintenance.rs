@@ -4,14 +4,15 @@
 
 use std::time::Duration;
 
+use distdb_protocol::ops::keys::Compact;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::{Time, millis};
+
 use crate::config::Keeping;
 use crate::kv::command::Command;
-use crate::ops::keys::Compact;
-use crate::ops::request::Request;
 use crate::raft_mode::leadership::admission::answers_max;
 use crate::raft_mode::replica::Replica;
-use crate::term::Index;
-use crate::time::{Time, millis};
 
 /// The minimum pause between two ticks. A tick is a log entry that only carries a timestamp, so
 /// that leases can expire. A new leader waits this long before its first tick. Entries that list

@@ -6,19 +6,20 @@
 
 mod placement;
 
-use crate::identity::NodeId;
-use crate::ops::admin::OfMember;
-use crate::ops::cluster::{MemberChanged, Settings};
-use crate::ops::failure::{ErrorCode, Failure, disk_full};
-use crate::ops::request::{Request, unknown};
-use crate::ops::served::LeaderOp;
-use crate::ops::status::MemberProgress;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::cluster::{MemberChanged, Settings};
+use distdb_protocol::ops::failure::{ErrorCode, Failure, disk_full};
+use distdb_protocol::ops::request::{Request, unknown};
+use distdb_protocol::ops::served::LeaderOp;
+use distdb_protocol::ops::status::MemberProgress;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::configuration::{Change, Configuration, Member, SEATS_MAX};
 use crate::raft::{NotNow, Raft};
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
-use crate::term::Index;
-use crate::time::Time;
 
 /// A learner that is more than this many log entries behind is not promoted to voter, even on
 /// request. It could not help to commit anything until it has caught up (M6).

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::request::Request;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
 use crate::raft_mode::leadership::members::voter_obstacle;
 use crate::raft_mode::responder::LeaderRequestOrigin;
-use crate::term::Index;
-use crate::time::Time;
 
 /// How long a membership change waits for a majority of the new voters to store an empty test
 /// entry. Twice the duration of the slowest voter's last disk sync is added. This value is below a

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use distdb_protocol::term::{EntryId, Index, Term};
+
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::responder::LeaderRequestOrigin;
-use crate::term::{EntryId, Index, Term};
 
 /// The log entries that this node has proposed and whose outcome is not known yet, by index and
 /// term. A proposal stays here even if it is truncated from this node's log, because another leader

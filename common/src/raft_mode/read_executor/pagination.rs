@@ -7,15 +7,16 @@ use std::collections::VecDeque;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use distdb_protocol::ops::keys::{Diff, Range, at_most};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::Scan;
+use distdb_protocol::ops::transaction::StepDone;
+use distdb_protocol::time::Time;
+
 use crate::kv::state::CachedSortedScan;
-use crate::ops::keys::{Diff, Range, at_most};
-use crate::ops::reply::Reply;
-use crate::ops::request::Request;
-use crate::ops::scan::Scan;
-use crate::ops::transaction::StepDone;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::raft_mode::compacted_history::PAUSE_MAX;
-use crate::time::Time;
 
 /// The node remembers the revision of each unfinished paginated list, so that the next page can be
 /// read at it too. This is the most revisions that it remembers.

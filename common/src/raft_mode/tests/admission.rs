@@ -1,10 +1,11 @@
 //! Full disks (D4).
 
+use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::keys::Selection;
+
 use super::*;
 use crate::kv::session::REMEMBERED;
-use crate::ops::admin::{OfMember, TransferLeader};
-use crate::ops::failure::{Applied, ErrorCode};
-use crate::ops::keys::Selection;
 use crate::storage::MAINTENANCE_BYTES;
 
 const FULL: Input<Message, Box<Snapshot>> = Input::Disk(FreeSpace::Reserve(10_000));

@@ -1,9 +1,10 @@
 //! Which nodes may join.
 
+use distdb_protocol::identity::{InvitationId, PublicKey};
+use distdb_protocol::invitation::{Denial, Ticket, Verifier};
+use distdb_protocol::ops::trust::{Invite, Withdraw};
+
 use super::*;
-use crate::identity::{InvitationId, PublicKey};
-use crate::invitation::{Denial, Ticket, Verifier};
-use crate::ops::trust::{Invite, Withdraw};
 use crate::raft_mode::message::Newcomer;
 
 /// A node with a new invitation from node 1.

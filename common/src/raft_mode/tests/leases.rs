@@ -1,9 +1,10 @@
 //! Leases, which expire by the log's clock.
 
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::locks::{LeaseShow, NamedLease};
+
 use super::*;
-use crate::identity::LeaseId;
-use crate::ops::failure::ErrorCode;
-use crate::ops::locks::{LeaseShow, NamedLease};
 use crate::raft_mode::tests::request_builders::grant_of;
 
 /// A lease ends late by at most this much.

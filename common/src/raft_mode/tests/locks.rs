@@ -1,10 +1,11 @@
 //! Claims to locks, which wait at the node that was asked.
 
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::locks::{Claimant, Leader, Lock, Unlock};
+
 use super::*;
-use crate::identity::LeaseId;
 use crate::kv::command::{Command, Origin};
-use crate::ops::failure::{Applied, ErrorCode};
-use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
 use crate::raft_mode::tests::request_builders::grant_of;
 
 const HOUR: Duration = Duration::from_secs(3_600);

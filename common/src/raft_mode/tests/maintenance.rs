@@ -1,14 +1,15 @@
 //! The leader's own proposals.
 
+use distdb_protocol::access::{Actor, User};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Compact, Get, Moment, Selection};
+use distdb_protocol::ops::locks::{Claimant, Lock, NamedLease, Unlock};
+use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::ops::txn::Txn;
+
 use super::*;
-use crate::access::{Actor, User};
-use crate::identity::LeaseId;
 use crate::kv::session::REMEMBERED;
-use crate::ops::failure::ErrorCode;
-use crate::ops::keys::{Compact, Get, Moment, Selection};
-use crate::ops::locks::{Claimant, Lock, NamedLease, Unlock};
-use crate::ops::request::OnceId;
-use crate::ops::txn::Txn;
 use crate::raft_mode::tests::request_builders::grant_of;
 
 fn cluster(keeping: Keeping) -> Cluster {

@@ -1,10 +1,11 @@
 //! Membership: thesis §4.
 
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::trust::Invite;
+
 use super::join_requests::{invited, join};
 use super::*;
-use crate::ops::admin::OfMember;
-use crate::ops::failure::ErrorCode;
-use crate::ops::trust::Invite;
 use crate::raft_mode::message::Ask;
 
 fn remove(cluster: &mut Cluster, at: u64, member: &str) -> RequestId {

@@ -1,8 +1,9 @@
 //! Requests at a node that has missed a change of the access rules.
 
+use distdb_protocol::access::{Actor, User};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+
 use super::*;
-use crate::access::{Actor, User};
-use crate::ops::failure::{Applied, ErrorCode};
 
 #[test]
 fn a_change_of_members_is_refused_if_it_has_waited_through_a_partition() {

@@ -1,7 +1,8 @@
 //! Linearizable reads: thesis §6.4.
 
+use distdb_protocol::ops::failure::ErrorCode;
+
 use super::*;
-use crate::ops::failure::ErrorCode;
 
 /// "Once a leader has been elected, it must commit a no-op entry" before it may tell what is
 /// committed (thesis §6.4 step 1; R3).

@@ -1,9 +1,10 @@
 //! Requests for the tests of the data model.
 
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::locks::LeaseGrant;
+
 use super::*;
-use crate::identity::LeaseId;
-use crate::ops::failure::Failure;
-use crate::ops::locks::LeaseGrant;
 
 /// A request to create a lease.
 pub(super) fn grant_of(lease: Option<LeaseId>, ttl: Duration) -> Request {

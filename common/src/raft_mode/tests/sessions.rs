@@ -1,10 +1,11 @@
 //! Session reads: on any node, they are not older than what the session has seen.
 
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::keys::{Get, Put};
+use distdb_protocol::ops::reply::Served;
+
 use super::*;
-use crate::ops::compare::Conditions;
-use crate::ops::failure::{Applied, ErrorCode};
-use crate::ops::keys::{Get, Put};
-use crate::ops::reply::Served;
 
 fn read(cluster: &mut Cluster, node: u64, min_revision: Option<u64>) -> RequestId {
     read_as(cluster, node, Read::Session, min_revision)

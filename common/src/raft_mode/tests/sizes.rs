@@ -1,11 +1,13 @@
-//! Requests at the limits of [`crate::sizes`]. These tests encode each message as a frame.
+//! Requests at the limits of [`distdb_protocol::sizes`]. These tests encode each message as a
+//! frame.
+
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::sizes::{ANSWER_BYTES_MAX, RAFT_RECORD_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::*;
-use crate::ops::compare::Conditions;
-use crate::ops::failure::{Applied, ErrorCode};
-use crate::ops::keys::Put;
-use crate::ops::txn::Txn;
-use crate::sizes::{ANSWER_BYTES_MAX, RAFT_RECORD_BYTES_MAX, VALUE_BYTES_MAX};
 
 fn value(byte: u8, bytes: usize) -> Value {
     Value::try_from(vec![byte; bytes]).expect("no longer than a value")
@@ -119,7 +121,7 @@ fn what_a_txn_reads_fits_into_an_answer() {
 /// The space for an entry is calculated from the size that it reports.
 #[test]
 fn an_entry_takes_no_more_than_it_says() {
-    let stamp = crate::term::Stamp { log_ms: u64::MAX, unix_ms: u64::MAX };
+    let stamp = distdb_protocol::term::Stamp { log_ms: u64::MAX, unix_ms: u64::MAX };
     let command = |bytes: usize| Payload::Written { stamp, command: vec![7; bytes].into() };
     let ids = (0..60).map(|n| (u64::MAX - n, format!("{n:063}").parse().expect("a name")));
     let grown = ids.fold(voters_up_to(3), |before, (id, name)| {

@@ -1,8 +1,9 @@
 //! Comparison of states: members must never differ, and if one does, it is found (R20, R21, R22).
 
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::failure::ErrorCode;
+
 use super::*;
-use crate::modes::{Resolver, Rule};
-use crate::ops::failure::ErrorCode;
 
 /// Changes a node's state, as a bug or a memory error might.
 fn differ(cluster: &mut Cluster, node: u64) {

@@ -4,16 +4,17 @@ mod random;
 
 use std::sync::Arc;
 
+use distdb_protocol::access::{Actor, User};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::time::millis;
+
 use super::*;
-use crate::access::{Actor, User};
-use crate::identity::LeaseId;
-use crate::ops::admin::OfMember;
-use crate::ops::failure::ErrorCode;
-use crate::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
-use crate::ops::request::OnceId;
 use crate::raft_mode::message::POLLED_LEASES_MAX;
 use crate::raft_mode::tests::request_builders::grant_of;
-use crate::time::millis;
 
 const LEASE: LeaseId = LeaseId(7);
 const TTL: Duration = Duration::from_secs(10);

@@ -1,10 +1,11 @@
 //! Requests that need cluster version 2, before, while and after it is reached.
 
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::txn::Txn;
+
 use super::*;
-use crate::ops::compare::{Compare, Relation, Target};
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::txn::Txn;
 
 #[test]
 fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {

@@ -1,9 +1,9 @@
 //! Random histories of a log, with crashes.
 
+use distdb_protocol::identity::{ClusterId, NodeId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::identity::{ClusterId, NodeId};
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshot::Kind;
 

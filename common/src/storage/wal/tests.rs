@@ -1,5 +1,6 @@
+use distdb_protocol::identity::{ClusterId, NodeId};
+
 use super::*;
-use crate::identity::{ClusterId, NodeId};
 use crate::storage::frame::SECTOR_BYTES;
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshot::Kind;

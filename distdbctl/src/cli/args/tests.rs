@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use clap::CommandFactory;
-use common::ops::keys::Read;
+use distdb_protocol::ops::keys::Read;
 
 use super::*;
 use crate::cmd::cluster::fault::{offset, rate};

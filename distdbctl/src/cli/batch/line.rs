@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use common::client::pipeline::Asked;
-use common::ops::Id;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::ReplyLine;
-use common::ops::request::{Call, Request};
+use distdb_protocol::client::pipeline::Asked;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::{Call, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -180,7 +180,7 @@ pub(super) fn print_refusal(
 
 #[cfg(test)]
 mod tests {
-    use common::ops::acks::Acks;
+    use distdb_protocol::ops::acks::Acks;
 
     use super::*;
     use crate::cli::batch::words::ShellWords;

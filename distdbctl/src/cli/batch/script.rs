@@ -5,10 +5,10 @@
 
 use std::io::{BufRead, Read};
 
-use common::client::pipeline::Asked;
-use common::ops::failure::Failure;
-use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use distdb_input::text::{self, CONVERT_HINT};
+use distdb_protocol::client::pipeline::Asked;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};

@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn the_table_of_limits_agrees_with_the_code() {
-        use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX, RAFT_VALUE_BYTES_MAX};
+        use distdb_protocol::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX, RAFT_VALUE_BYTES_MAX};
 
         let [text] = files!["limits"];
         let text = text.replace(',', "");
@@ -387,9 +387,9 @@ mod tests {
             format!("| key | 1 to {KEY_BYTES_MAX} bytes"),
             format!("| value | {} MiB", (RAFT_VALUE_BYTES_MAX >> 10) as f64 / 1_024.0),
             format!("| protocol line or frame | {} MiB", LINE_BYTES_MAX >> 20),
-            format!("| open requests | {} ", common::ops::OUTSTANDING_MAX),
-            format!("| access rules | {} ", common::access::RULES_MAX),
-            format!("| prefixes with a mode | {} ", common::modes::MODES_MAX),
+            format!("| open requests | {} ", distdb_protocol::ops::OUTSTANDING_MAX),
+            format!("| access rules | {} ", distdb_protocol::access::RULES_MAX),
+            format!("| prefixes with a mode | {} ", distdb_protocol::modes::MODES_MAX),
         ] {
             assert!(text.contains(&row), "{row}");
         }

@@ -3,10 +3,10 @@
 mod locked_out;
 
 use clap::Subcommand;
-use common::access::Right;
-use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
-use common::ops::failure::Failure;
-use common::ops::request::Request;
+use distdb_protocol::access::Right;
+use distdb_protocol::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::request::Request;
 
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::prefix_checks::NeighbourSearch;

@@ -14,11 +14,11 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
-use common::client::retry::Awaits;
-use common::key::Key;
-use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
-use common::ops::failure::ErrorCode;
-use common::ops::request::Request;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::request::Request;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};

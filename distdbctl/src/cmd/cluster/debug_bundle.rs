@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Subcommand;
-use common::ops::admin::Inspect;
-use common::ops::cluster::Report;
-use common::ops::request::Request;
-use common::ops::status::Members;
+use distdb_protocol::ops::admin::Inspect;
+use distdb_protocol::ops::cluster::Report;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Members;
 use serde_json::{Map, json};
 
 use crate::term::atomic_file::{AtomicFile, unwritable};

@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::ops::admin::{self, Purpose};
-use common::ops::cluster;
-use common::ops::request::Request;
+use distdb_protocol::ops::admin::{self, Purpose};
+use distdb_protocol::ops::cluster;
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::rollout::halts;

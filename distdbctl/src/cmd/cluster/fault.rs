@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::ops::fault::{self, Direction, FaultKind, Faults};
-use common::ops::request::Request;
 use distdb_input::size;
+use distdb_protocol::ops::fault::{self, Direction, FaultKind, Faults};
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};

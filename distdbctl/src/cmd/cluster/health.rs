@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::ops::request::Request;
-use common::ops::status::{self, Check};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{self, Check};
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};

@@ -1,11 +1,11 @@
 //! `init`: creates the cluster, unless it exists.
 
 use clap::Args as ClapArgs;
-use common::ops::admin;
-use common::ops::cluster::Explain;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::forming::{self, Initialized};
-use common::ops::request::Request;
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::cluster::Explain;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::forming::{self, Initialized};
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
@@ -14,7 +14,8 @@ use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct InitArgs {
-    /// Create it despite unreachable seeds or old data on this machine; you may get a second cluster
+    /// Create it despite unreachable seeds or old data on this machine; you may get a second
+    /// cluster
     #[arg(long)]
     force: bool,
 }

@@ -7,15 +7,15 @@ pub(crate) mod placement;
 
 use std::time::Duration;
 
-use common::modes::Mode;
-use common::ops::admin::{OfMember, Seats};
-use common::ops::agents::AgentInvite;
-use common::ops::cluster::{MemberChanged, Settings};
-use common::ops::forming::{SecretList, Secrets};
-use common::ops::request::Request;
-use common::ops::status::{Members, PeerState, Status};
-use common::ops::trust::Invite;
-use common::time::millis;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::{OfMember, Seats};
+use distdb_protocol::ops::agents::AgentInvite;
+use distdb_protocol::ops::cluster::{MemberChanged, Settings};
+use distdb_protocol::ops::forming::{SecretList, Secrets};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{Members, PeerState, Status};
+use distdb_protocol::ops::trust::Invite;
+use distdb_protocol::time::millis;
 use serde::de::DeserializeOwned;
 
 use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand, MemberRemoveArgs};

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use common::modes::{self, Resolver, Rule};
-use common::ops::admin::ModeSet;
-use common::ops::cluster::Modes;
-use common::ops::request::Request;
+use distdb_protocol::modes::{self, Resolver, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::cluster::Modes;
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};

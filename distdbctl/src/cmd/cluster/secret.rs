@@ -5,11 +5,11 @@ use std::io::stdin;
 use std::path::{Path, PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::identity::InvitationId;
-use common::invitation::{Verifier, secret};
-use common::ops::forming::{SecretList, Secrets};
-use common::ops::request::Request;
 use distdb_input::text;
+use distdb_protocol::identity::InvitationId;
+use distdb_protocol::invitation::{Verifier, secret};
+use distdb_protocol::ops::forming::{SecretList, Secrets};
+use distdb_protocol::ops::request::Request;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::identity::NodeName;
-use common::ops::agents::AGENT;
-use common::ops::request::Request;
-use common::ops::status::{
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::agents::AGENT;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{
     MemberProgress, MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
 };
-use common::ops::urls::{ListedMember, MemberList};
+use distdb_protocol::ops::urls::{ListedMember, MemberList};
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::identity::NodeName;
-use common::ops::admin;
-use common::ops::reply::Synced;
-use common::ops::request::Request;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::reply::Synced;
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{PrintableAnswer, TextOutput};

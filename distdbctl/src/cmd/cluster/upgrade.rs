@@ -1,9 +1,9 @@
 //! `upgrade finalize`: raises the cluster version.
 
 use clap::Subcommand;
-use common::ops::cluster::Settings;
-use common::ops::request::Request;
-use common::ops::status::Status;
+use distdb_protocol::ops::cluster::Settings;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};

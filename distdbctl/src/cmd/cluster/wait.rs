@@ -1,13 +1,13 @@
 //! `wait`: waits for a key, a rollout, a leader, or the members.
 
 use clap::Args as ClapArgs;
-use common::client::Patience;
-use common::ops::agents::AGENT;
-use common::ops::condition::Condition;
-use common::ops::failure::ErrorCode;
-use common::ops::reply::{Get, Waited};
-use common::ops::request::Request;
-use common::ops::status::Hello;
+use distdb_protocol::client::Patience;
+use distdb_protocol::ops::agents::AGENT;
+use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::{Get, Waited};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
 
 use crate::cmd::jobs::rollout;
 use crate::support::prepared_request::PreparedRequest;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
 use crate::support::operands::RequiredPrefix;

@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys;
-use common::ops::reply::Compacted;
-use common::ops::request::Request;
-use common::time::millis;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys;
+use distdb_protocol::ops::reply::Compacted;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::millis;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::rollout::halts;

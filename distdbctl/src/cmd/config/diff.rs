@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::ops::keys::{self, Moment};
-use common::ops::reply;
-use common::ops::request::Request;
-use common::ops::span::Span;
+use distdb_protocol::ops::keys::{self, Moment};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
 
 use crate::support::flags::RevisionOrTime;
 use crate::support::prefix_update::{self, PrefixSnapshot};

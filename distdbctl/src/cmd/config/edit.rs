@@ -7,12 +7,12 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::compare::Conditions;
-use common::ops::keys::Put;
-use common::ops::reply::{self, Item, Written};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::reply::{self, Item, Written};
+use distdb_protocol::ops::request::Request;
 use tempfile::TempDir;
 
 use crate::process::child::{self, ChildCommandRunner};

@@ -8,10 +8,10 @@ use std::ffi::OsString;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args as ClapArgs;
-use common::key::Key;
-use common::ops::keys;
-use common::ops::reply::{self, Version};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys;
+use distdb_protocol::ops::reply::{self, Version};
+use distdb_protocol::ops::request::Request;
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;

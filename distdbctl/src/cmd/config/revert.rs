@@ -5,14 +5,14 @@ use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::compare::Conditions;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Delete, Moment, Put, Range, Selection};
-use common::ops::locks::LeaseShow;
-use common::ops::reply::{self, Item};
-use common::ops::request::Request;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Delete, Moment, Put, Range, Selection};
+use distdb_protocol::ops::locks::LeaseShow;
+use distdb_protocol::ops::reply::{self, Item};
+use distdb_protocol::ops::request::Request;
 
 use crate::cmd::config::history::log;
 use crate::formats::excerpt;

@@ -4,11 +4,11 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args as ClapArgs;
-use common::ops::failure::Applied;
-use common::ops::keys::Element;
-use common::ops::reply;
-use common::ops::request::Request;
-use common::value::Value;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::keys::Element;
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use crate::formats::excerpt::excerpt;
 use crate::support::flags::WriteFlags;
@@ -104,7 +104,7 @@ fn with_partial_progress(error: CliError, done: usize, element: &OsStr) -> CliEr
 
 #[cfg(test)]
 mod tests {
-    use common::ops::failure::{ErrorCode, Failure};
+    use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
     use super::*;
 

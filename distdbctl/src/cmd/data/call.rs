@@ -1,10 +1,10 @@
 //! `call`: sends a raw protocol request, for operations that have no command.
 
 use clap::Args as ClapArgs;
-use common::client::retry::Awaits;
-use common::ops::failure::Failure;
-use common::ops::request as requests;
 use distdb_input::text;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::request as requests;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

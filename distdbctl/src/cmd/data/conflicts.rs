@@ -3,12 +3,12 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::clock::Dot;
-use common::clock::context::Context;
-use common::ops::conflict::{self, ConflictingKey, Sibling};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::request::Request;
-use common::ops::{keys, reply};
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::conflict::{self, ConflictingKey, Sibling};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::{keys, reply};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;

@@ -3,13 +3,13 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
-use common::ops::cluster::Modes;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{self, Range, Selection};
-use common::ops::reply;
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, RangeDeleted};
-use common::ops::span::Span;
+use distdb_protocol::ops::cluster::Modes;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{self, Range, Selection};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted};
+use distdb_protocol::ops::span::Span;
 
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use clap::{Args as ClapArgs, ValueEnum};
-use common::identity::LeaseId;
-use common::key::Key;
-use common::modes::{Mode, ModeTable, Resolver};
-use common::ops::conflict::Conflicts;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Moment, Range, Read};
-use common::ops::locks::LeaseList;
-use common::ops::reply::{Get, Item, Leases, List};
-use common::ops::request::Request;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable, Resolver};
+use distdb_protocol::ops::conflict::Conflicts;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Moment, Range, Read};
+use distdb_protocol::ops::locks::LeaseList;
+use distdb_protocol::ops::reply::{Get, Item, Leases, List};
+use distdb_protocol::ops::request::Request;
 
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};

@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::clock::context::Context;
-use common::ops::request::Request;
-use common::ops::{keys, reply};
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::{keys, reply};
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::flags::AsOfFlags;

@@ -19,8 +19,8 @@ mod target;
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 

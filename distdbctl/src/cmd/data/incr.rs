@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::ops::request::Request;
-use common::ops::{keys, reply};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::{keys, reply};
 
 use crate::support::flags::WriteFlags;
 use crate::support::prepared_request::PreparedRequest;

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use common::identity::LeaseId;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
-use common::ops::reply::{self, Leases, Revoked};
-use common::ops::request::Request;
-use common::ops::status::Hello;
-use common::time::millis;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use distdb_protocol::ops::reply::{self, Leases, Revoked};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
+use distdb_protocol::time::millis;
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::changed_field::IfExistsFlag;

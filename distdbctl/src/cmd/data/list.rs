@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::ops::keys::Range;
-use common::ops::reply;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Sort};
-use common::ops::span::Span;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Sort};
+use distdb_protocol::ops::span::Span;
 use serde::Serialize;
 
 use crate::support::binary_keys::{self, BinaryKeysFlag};

@@ -4,11 +4,11 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args as ClapArgs;
-use common::ops::compare::Conditions;
-use common::ops::request::Request;
-use common::ops::{keys, reply};
-use common::time::millis;
-use common::value::Value;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::{keys, reply};
+use distdb_protocol::time::millis;
+use distdb_protocol::value::Value;
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::flags::{

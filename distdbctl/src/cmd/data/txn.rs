@@ -14,12 +14,12 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
-use common::client;
-use common::ops::compare::Target;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::request::{Call, Request};
-use common::ops::transaction::{Step, Transaction};
 use distdb_input::text;
+use distdb_protocol::client;
+use distdb_protocol::ops::compare::Target;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::transaction::{Step, Transaction};
 
 use crate::formats::{dollar_quote, excerpt};
 use crate::support::flags::IdempotencyFlag;
@@ -53,7 +53,7 @@ impl TxnArgs {
 
 /// The longest text of a transaction. The request must fit one protocol line, but escapes can make
 /// its text longer.
-const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
+const TEXT_BYTES_MAX: u64 = 4 * distdb_protocol::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let text = read(&txn)?;

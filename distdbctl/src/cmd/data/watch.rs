@@ -10,15 +10,15 @@ pub(crate) mod flags;
 mod initial_state;
 mod stream;
 
-use common::client::session;
-use common::client::watch::{PROGRESS, has_reached};
-use common::ops::admin;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Selection;
-use common::ops::range_watch::WatchRange;
-use common::ops::request::Request;
-use common::ops::span::Span;
-use common::ops::watching::EventKind;
+use distdb_protocol::client::session;
+use distdb_protocol::client::watch::{PROGRESS, has_reached};
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::WatchRange;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 

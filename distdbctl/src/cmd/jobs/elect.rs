@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use common::ops::locks::Sharing;
+use distdb_protocol::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
 use crate::process::run::UserCommand;
@@ -34,7 +34,8 @@ pub(crate) struct ElectArgs {
     /// Stop CMD with this signal, sent to CMD alone; default: TERM, also to a shell's children
     #[arg(long, value_name = "SIGNAL", requires = "command", value_parser = parse_stop_signal)]
     stop_signal: Option<SignalNumber>,
-    /// The command to run; without one, the lock is held until a signal, or until stdin other than /dev/null ends
+    /// The command to run; without one, the lock is held until a signal, or until stdin other than
+    /// /dev/null ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }

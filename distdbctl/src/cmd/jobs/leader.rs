@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
-use common::client::Patience;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::locks;
-use common::ops::reply::Holder;
-use common::ops::request::{Call, Request};
+use distdb_protocol::client::Patience;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::locks;
+use distdb_protocol::ops::reply::Holder;
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::process::waiting;
 use crate::support::prepared_request::PreparedRequest;

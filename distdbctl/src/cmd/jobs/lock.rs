@@ -6,8 +6,8 @@ mod withdrawable_claim;
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
-use common::identity::LeaseId;
-use common::ops::locks::Sharing;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::locks::Sharing;
 
 use crate::process::run::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
@@ -46,7 +46,8 @@ pub(crate) struct LockArgs {
     _close: bool,
     #[command(flatten)]
     pub(crate) claim: LockClaimFlags,
-    /// The command to run; without one, the lock is held until a signal, or until stdin other than /dev/null ends
+    /// The command to run; without one, the lock is held until a signal, or until stdin other than
+    /// /dev/null ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }

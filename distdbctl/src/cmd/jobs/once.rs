@@ -11,12 +11,12 @@ use std::ffi::{OsStr, OsString};
 use std::time::{Duration, SystemTime};
 
 use clap::Args as ClapArgs;
-use common::key::Key;
-use common::ops::compare::Conditions;
-use common::ops::keys::Put;
-use common::ops::locks::Sharing;
-use common::ops::reply::{Get, Written};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::reply::{Get, Written};
+use distdb_protocol::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
 use crate::cmd::jobs::once::period::LastRunPeriods;

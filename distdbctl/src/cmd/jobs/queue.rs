@@ -26,15 +26,15 @@ mod worker;
 
 use std::collections::BTreeMap;
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::bytes::{Base64Bytes, TextBytes};
-use common::ops::compare::Conditions;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys::{Incr, Put, Range};
-use common::ops::reply::{Count, Item, List, Written};
-use common::ops::request::Request;
-use common::ops::status::Status;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Incr, Put, Range};
+use distdb_protocol::ops::reply::{Count, Item, List, Written};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
 use serde::Serialize;
 
 use crate::cmd::jobs::queue::flags::QueuePushArgs;

@@ -18,10 +18,10 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Args as ClapArgs;
-use common::client::Patience;
-use common::client::retry::Awaits;
-use common::ops::request::Request;
-use common::ops::status::Hello;
+use distdb_protocol::client::Patience;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
 use nix::errno::Errno;
 
 use crate::cmd::jobs::register::draining::ServiceDrain;

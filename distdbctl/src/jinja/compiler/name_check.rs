@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::key::{Key, check_prefix};
+use distdb_protocol::key::{Key, check_prefix};
 use minijinja::Environment;
 use minijinja::machinery::Instruction;
 use minijinja::tests::{is_filter, is_test};

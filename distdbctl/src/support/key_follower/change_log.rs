@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use common::client::watch::{Changes, Event};
-use common::key::Key;
-use common::ops::watching::{EventKind, WatchEvent};
+use distdb_protocol::client::watch::{Changes, Event};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::term::answer;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use common::key::Key;
-use common::ops::keys::Selection;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Selection;
 
 /// A local copy of some keys and their values.
 ///

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::keys::{Get, Moment, Read};
-use common::ops::reply::{self, Item, ReplyLine};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::{Get, Moment, Read};
+use distdb_protocol::ops::reply::{self, Item, ReplyLine};
+use distdb_protocol::ops::request::Request;
 
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::term::client::{CliNodeClient, decode};

@@ -3,11 +3,11 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use common::client::{Machine, lock};
-use common::key::Key;
-use common::ops::failure::ErrorCode;
-use common::ops::request::Request;
 use distdb_client::raw::Clock;
+use distdb_protocol::client::{Machine, lock};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::request::Request;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::waiting;

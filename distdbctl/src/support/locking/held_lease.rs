@@ -3,16 +3,16 @@
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use common::client::lease::KeepAlive;
-use common::client::{Machine, Patience};
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
-use common::ops::reply::{Lease, Revoked, Unlocked};
-use common::ops::request::Request;
-use common::time::millis;
 use distdb_client::raw::Clock;
+use distdb_protocol::client::lease::KeepAlive;
+use distdb_protocol::client::{Machine, Patience};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
+use distdb_protocol::ops::reply::{Lease, Revoked, Unlocked};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::millis;
 use serde::de::DeserializeOwned;
 
 use crate::process::boottime::BootClockInstant;

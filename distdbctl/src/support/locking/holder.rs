@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::locks::Leader;
-use common::ops::reply::Holder;
-use common::ops::request::{Call, Request};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::Leader;
+use distdb_protocol::ops::reply::Holder;
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, Deadline, decode};

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use common::key::Key;
+use distdb_protocol::key::Key;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
@@ -34,8 +34,8 @@ pub(crate) struct SupervisedChild {
 pub(crate) enum ChildOutcome {
     /// The command ended by itself with this exit code while its lease was still valid.
     Ended(CliExitCode),
-    /// A terminating signal arrived before the command and its descendants had ended. The work is not
-    /// done, even if this exit code is 0: a trap that cleans up often exits with 0.
+    /// A terminating signal arrived before the command and its descendants had ended. The work is
+    /// not done, even if this exit code is 0: a trap that cleans up often exits with 0.
     Interrupted(CliExitCode),
     /// The command was stopped because its lease ended or was not renewed in time. The string is
     /// the reason.

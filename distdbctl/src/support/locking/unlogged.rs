@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use common::identity::LeaseId;
-use common::ops::failure::ErrorCode;
-use common::ops::locks::NamedLease;
-use common::ops::request::Request;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::locks::NamedLease;
+use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::client::{CliNodeClient, Deadline};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
 
-use common::client::pipeline::{Asked, Order};
-use common::ops::Id;
-use common::ops::request::Call;
 use distdb_client::raw::PipelinedRequestWriter;
+use distdb_protocol::client::pipeline::{Asked, Order};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::request::Call;
 
 use crate::support::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,

@@ -1,6 +1,6 @@
 //! The interface through which a pipeline reads its requests.
 
-use common::client::pipeline::Asked;
+use distdb_protocol::client::pipeline::Asked;
 
 use crate::term::error::CliError;
 

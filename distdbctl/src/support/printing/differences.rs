@@ -1,6 +1,6 @@
 //! Prints changed keys, for `diff`, `apply` and `revert`.
 
-use common::ops::reply::Difference;
+use distdb_protocol::ops::reply::Difference;
 
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;

@@ -1,6 +1,6 @@
 //! Formats keys and the results of writes.
 
-use common::ops::reply;
+use distdb_protocol::ops::reply;
 
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use common::ops::conflict::Sibling;
-use common::ops::reply;
+use distdb_protocol::ops::conflict::Sibling;
+use distdb_protocol::ops::reply;
 
 use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 use crate::term::error::CliError;

@@ -1,9 +1,9 @@
 //! Warnings about lists that are printed only in part. A limit that the user has set causes none.
 
-use common::client::txn;
-use common::ops::request::Request;
-use common::ops::scan::{Page, RangeDeleted};
-use common::ops::transaction::StepDone;
+use distdb_protocol::client::txn;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, RangeDeleted};
+use distdb_protocol::ops::transaction::StepDone;
 
 use crate::term::client::decode;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::ops::keys::{Moment, Range, Read};
-use common::ops::reply::List;
-use common::ops::request::{Call, Request};
+use distdb_protocol::ops::keys::{Moment, Range, Read};
+use distdb_protocol::ops::reply::List;
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::support::rollout::records::{self, RolloutRecord, RolloutRecords};
 use crate::support::rollout::{self, ROLLOUTS, UNITS};

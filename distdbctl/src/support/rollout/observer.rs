@@ -9,8 +9,8 @@
 //! - If the cluster's id changes, or its revision goes back, the observer forgets what it has read,
 //!   and its views get a new `epoch`.
 
-use common::identity::ClusterId;
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, Written};
 use crate::support::rollout::source::{LockStatus, RolloutSource};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 use serde::Serialize;
 
 use crate::support::rollout::observer::RolloutObserver;

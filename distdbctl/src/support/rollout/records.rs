@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::{array, fs, process};
 
-use common::key::Key;
-use common::ops::reply::Item;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::reply::Item;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The reads from which a view of a rollout is built.
 
-use common::identity::ClusterId;
+use distdb_protocol::identity::ClusterId;
 
 use crate::support::rollout::records::{
     PrefixState, ProcessReport, RolloutRecord, StoredRecords, Written,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::ops::failure::ErrorCode;
+use distdb_protocol::ops::failure::ErrorCode;
 
 use crate::support::rollout::records::{PrefixState, RolloutRecord};
 use crate::support::rollout::source::RolloutSource;

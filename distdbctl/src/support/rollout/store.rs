@@ -6,16 +6,16 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
-use common::identity::ClusterId;
-use common::key::Key;
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{Get, Moment, Range, Selection};
-use common::ops::locks::{Claimant, Leader, Unlock};
-use common::ops::reply::{self, Holder, List, TxnDone};
-use common::ops::request::Request;
-use common::ops::status::Hello;
-use common::ops::txn::Txn;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Get, Moment, Range, Selection};
+use distdb_protocol::ops::locks::{Claimant, Leader, Unlock};
+use distdb_protocol::ops::reply::{self, Holder, List, TxnDone};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
+use distdb_protocol::ops::txn::Txn;
 use serde::de::IgnoredAny;
 
 use crate::formats::env_variables::EnvNamingFlags;

@@ -1,6 +1,6 @@
 //! A view of a rollout at one moment: its records, the states that they name, and its lock.
 
-use common::identity::ClusterId;
+use distdb_protocol::identity::ClusterId;
 
 use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, StoredRecords};
 use crate::support::rollout::source::LockStatus;

@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::ops::keys::Moment;
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::output::CliOutputStreams;

@@ -11,11 +11,11 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind};
-use common::ops::Id;
-use common::ops::failure::Applied;
-use common::ops::request::Call;
 use distdb_client::raw::{self, Channel, ReceiveError, SocketOpenError};
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::request::Call;
 
 use crate::term::client::connection::probe::SshLivenessProbe;
 use crate::term::client::connection::remote::SshProcess;
@@ -214,7 +214,8 @@ fn absent(error: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
     });
     let mut hint = "is distdbd running?".to_owned();
     if !neighbours.is_empty() {
-        let names: Vec<_> = neighbours.iter().map(common::identity::NodeName::as_str).collect();
+        let names: Vec<_> =
+            neighbours.iter().map(distdb_protocol::identity::NodeName::as_str).collect();
         hint += &format!(" other sockets there: {}", names.join(", "));
     }
     if let Some(node) = sockets::node_of(globals, path).filter(|_| !has_directory) {

@@ -1,8 +1,8 @@
 //! Decodes a node's reply lines, for commands that send and receive lines themselves.
 
-use common::client::{decode, pages};
-use common::ops::reply::ReplyLine;
-use common::ops::request::Request;
+use distdb_protocol::client::{decode, pages};
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;

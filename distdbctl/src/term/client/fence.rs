@@ -19,15 +19,15 @@ mod reply;
 use std::thread;
 use std::time::Duration;
 
-use common::client::Patience;
-use common::client::retry::{Awaits, modes_of};
-use common::identity::ClusterId;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::fenced::FencedTransaction;
-use common::ops::request::{Call, Request};
-use common::ops::status::{Hello, Members, Status};
-use common::ops::transaction::Transaction;
 use distdb_client::raw::{Channel, Deadline, Link};
+use distdb_protocol::client::Patience;
+use distdb_protocol::client::retry::{Awaits, modes_of};
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::fenced::FencedTransaction;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::{Hello, Members, Status};
+use distdb_protocol::ops::transaction::Transaction;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::term::client::fence::inherited_locks::{InheritedLock, LockLocation};

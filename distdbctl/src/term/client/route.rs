@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind};
 use distdb_client::raw::Transport;
+use distdb_protocol::client::{Error, ErrorKind};
 
 use crate::term::client::connection::NodeConnection;
 use crate::term::client::sockets;

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! `cluster` identifies the cluster; no request is sent to another one. `context` is what was seen
-//! in causal mode, and `revision` what was seen in raft mode: see [`common::client::session`]. Each
-//! reply is merged into the file before it is printed.
+//! in causal mode, and `revision` what was seen in raft mode: see
+//! [`distdb_protocol::client::session`]. Each reply is merged into the file before it is printed.
 //!
 //! # Invariants
 //!

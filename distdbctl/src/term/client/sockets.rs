@@ -8,9 +8,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use common::identity::NodeName;
-use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::discovery::{self, SOCKET, SYSTEM, sockets_in};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use nix::unistd::geteuid;
 
 use crate::term::arguments;

@@ -3,12 +3,12 @@ use std::os::unix::net::UnixListener;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use common::key::Key;
-use common::ops::admin::OfMember;
-use common::ops::keys::Incr;
-use common::ops::request::RequestTag;
-use common::ops::{cluster, reply};
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::keys::Incr;
+use distdb_protocol::ops::request::RequestTag;
+use distdb_protocol::ops::{cluster, reply};
+use distdb_protocol::value::Value;
 
 use super::*;
 use crate::term::exit::CliExitCode;

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_client::raw::{CountedReplies, ReplyCountingConnection};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 

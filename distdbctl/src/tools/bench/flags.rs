@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, ValueEnum};
-use common::key::check_prefix;
-use common::ops::acks::Acks;
-use common::sizes::VALUE_BYTES_MAX;
 use distdb_input::size;
+use distdb_protocol::key::check_prefix;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
 
 use crate::term::arguments::duration;
 use crate::term::flags::FreshnessFlags;

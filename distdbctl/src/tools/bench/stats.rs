@@ -77,7 +77,7 @@ impl BenchStats {
 
 #[cfg(test)]
 mod tests {
-    use common::ops::failure::{Applied, ErrorCode, Failure};
+    use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 
     use super::*;
 

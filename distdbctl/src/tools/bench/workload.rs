@@ -1,11 +1,11 @@
 //! Generates the requests of a benchmark cheaply: one line is serialized once, and only the digits
 //! of the key are rewritten for each request.
 
-use common::key::Key;
-use common::ops::compare::Conditions;
-use common::ops::keys::{Put, Range, Selection};
-use common::ops::request::{Call, Request};
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::{Put, Range, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
@@ -141,7 +141,7 @@ fn value(bench: &BenchArgs) -> Value {
 mod tests {
     use std::time::Duration;
 
-    use common::ops::acks::Acks;
+    use distdb_protocol::ops::acks::Acks;
 
     use super::*;
     use crate::term::flags::FreshnessFlags;

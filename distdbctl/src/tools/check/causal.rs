@@ -9,13 +9,14 @@ mod checker;
 
 use std::time::{Duration, Instant};
 
-use common::clock::context::Context;
-use common::key::Key;
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Read, Selection};
-use common::ops::reply::{self, Delete, Get};
-use common::ops::request::Request;
+use checker::CausalChecker;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Read, Selection};
+use distdb_protocol::ops::reply::{self, Delete, Get};
+use distdb_protocol::ops::request::Request;
 
 use crate::term::error::CliError;
 use crate::tools::check::converge::{self, NodeKeyValues};
@@ -23,8 +24,6 @@ use crate::tools::check::diagram::{HistoryDiagramOperation, ms};
 use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
-
-use checker::CausalChecker;
 
 /// The mix of operations in the causal check, in percent: plain reads (`GETS`), and reads followed
 /// by a put of the same key (`PUTS`). The rest are reads followed by a delete.
@@ -262,7 +261,7 @@ impl<'a> CausalSession<'a> {
 
 /// Returns all concurrent values (siblings) in the answer to a get.
 fn values_of(get: &Get) -> Vec<String> {
-    let text = |value: &common::ops::bytes::TextBytes| value.as_str().to_owned();
+    let text = |value: &distdb_protocol::ops::bytes::TextBytes| value.as_str().to_owned();
     if get.siblings.is_empty() {
         let value = get.item.as_ref().and_then(|item| item.value.as_ref());
         return value.map(text).into_iter().collect();

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::keys::{Range, Read};
-use common::ops::reply::{Get, List};
-use common::ops::request::Request;
-use common::ops::status::Status;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::{Range, Read};
+use distdb_protocol::ops::reply::{Get, List};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
 use serde_json::Value;
 
 use crate::tools::check::nodes::NodeClients;

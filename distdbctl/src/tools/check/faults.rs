@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::fault::{Direction, Fault, FaultKind, Faults};
-use common::ops::request::Request;
-use common::ops::status::Status;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::fault::{Direction, Fault, FaultKind, Faults};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::random_range;

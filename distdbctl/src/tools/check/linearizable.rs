@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use common::check::linearizability::{self, Explanation, STEPS_MAX};
 use common::check::revisions;
 use common::history::{Action, Answer, History, Observed, Outcome};
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::compare::Conditions;
-use common::ops::keys::{self, Read, Selection};
-use common::ops::reply::{self, Delete, Get};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::keys::{self, Read, Selection};
+use distdb_protocol::ops::reply::{self, Delete, Get};
+use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use common::identity::NodeName;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::reply::Header;
-use common::ops::request::{Call, Request};
-use common::ops::status::Hello;
 use distdb_client::raw::Channel;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Hello;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
@@ -165,7 +165,7 @@ fn is_surely_not_applied(error: &CliError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use common::ops::reply;
+    use distdb_protocol::ops::reply;
 
     use super::*;
 

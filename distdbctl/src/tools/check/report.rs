@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::time::millis;
+use distdb_protocol::time::millis;
 use serde::Serialize;
 
 use crate::term::answer::{PrintableAnswer, TextOutput};

@@ -6,16 +6,16 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::client::retry;
-use common::identity::NodeName;
-use common::key::Key;
-use common::modes::{Mode, Rule};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::reply::Delete;
-use common::ops::request::Request;
-use common::ops::status::{PeerState, Status};
-use common::value::Value;
+use distdb_protocol::client::retry;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, Rule};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::Delete;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{PeerState, Status};
+use distdb_protocol::value::Value;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 

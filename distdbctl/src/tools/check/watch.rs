@@ -12,14 +12,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checker::ExpectedWatchWrites;
-use common::client::watch::{Event, Watches};
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::admin::Watch;
-use common::ops::keys::Selection;
-use common::ops::reply::{self, Get};
-use common::ops::request::Request;
 use distdb_client::raw::Clock;
+use distdb_protocol::client::watch::{Event, Watches};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{self, Get};
+use distdb_protocol::ops::request::Request;
 
 use crate::process::waiting;
 use crate::term::client::CliNodeClient;

@@ -1,10 +1,10 @@
 //! The clients of the convergence and watch checks. They put unique values, delete keys, and record
 //! each write.
 
-use common::key::Key;
-use common::ops::keys::Selection;
-use common::ops::reply::{self, Delete};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{self, Delete};
+use distdb_protocol::ops::request::Request;
 
 use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};

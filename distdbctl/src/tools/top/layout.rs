@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::identity::NodeName;
-use common::ops::cluster::Fact;
-use common::ops::metrics::{Activity, HeldLock, Histogram};
-use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::metrics::{Activity, HeldLock, Histogram};
+use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 use serde::Serialize;
 use textwrap::core::display_width;
 

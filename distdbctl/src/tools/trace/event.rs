@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::ops::status::Members;
+use distdb_protocol::ops::status::Members;
 use serde_json::{Map, Value};
 
 use super::descriptions;

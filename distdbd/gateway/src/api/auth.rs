@@ -7,10 +7,12 @@ mod login_limits;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use common::ops::etcd_auth::{AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion};
-use common::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdLogin, EtcdPermission};
-use common::ops::keys::Read;
-use common::ops::request::Request;
+use distdb_protocol::ops::etcd_auth::{
+    AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion, AuthRefusal, Binary, EtcdAccess,
+    EtcdLogin, EtcdPermission,
+};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::request::Request;
 
 use crate::api::auth::login::run_on_hash_thread;
 use crate::node::caller::CallPrincipal;

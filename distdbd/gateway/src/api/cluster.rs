@@ -1,10 +1,10 @@
 //! etcd's Cluster and Maintenance services.
 
-use common::ops::admin::TransferLeader;
-use common::ops::cluster::Transferred;
-use common::ops::request::Request;
-use common::ops::status::Status as NodeStatus;
-use common::ops::urls::{ListedMember, MemberList};
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status as NodeStatus;
+use distdb_protocol::ops::urls::{ListedMember, MemberList};
 
 use crate::api::auth::{self, MethodAuthRequirement};
 use crate::api::kv;

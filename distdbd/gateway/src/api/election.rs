@@ -1,6 +1,6 @@
 //! etcd's Election service.
 
-use common::ops::span::Span;
+use distdb_protocol::ops::span::Span;
 
 use crate::api::lock_queue::{LockClaim, first_of, next_change, without_code};
 use crate::api::{keys, kv};

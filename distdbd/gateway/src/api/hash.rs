@@ -1,9 +1,9 @@
 //! etcd's Hash and HashKV calls: a checksum of this member's own copy of the keys.
 
-use common::client::Error;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Read;
-use common::ops::scan::{Page, Scan};
+use distdb_protocol::client::Error;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::scan::{Page, Scan};
 
 use crate::api::keys::{self, ZERO};
 use crate::api::version::EtcdVersion;

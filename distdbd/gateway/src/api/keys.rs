@@ -1,12 +1,12 @@
 //! Converts keys, ranges and key-value pairs between etcd's form and distdb's.
 
 use bytes::Bytes;
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::bytes::{Base64Bytes, TextBytes, join};
-use common::ops::reply::Item;
-use common::ops::span::Span;
-use common::sizes::BINARY_KEY_BYTES_MAX;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes, join};
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::sizes::BINARY_KEY_BYTES_MAX;
 
 use crate::proto::KeyValue;
 use crate::status::{Code, Status};

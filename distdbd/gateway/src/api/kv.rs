@@ -1,14 +1,14 @@
 //! etcd's KV service, except transactions.
 
-use common::client::Error;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{Compact, Read};
-use common::ops::put_many::PlainPut;
-use common::ops::reply::Compacted;
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
-use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
-use common::value::Value;
+use distdb_protocol::client::Error;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Compact, Read};
+use distdb_protocol::ops::put_many::PlainPut;
+use distdb_protocol::ops::reply::Compacted;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
+use distdb_protocol::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
+use distdb_protocol::value::Value;
 
 use crate::api::paged_scan::PagedRangeReader;
 use crate::api::range;

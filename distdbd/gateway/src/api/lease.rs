@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use common::client::Error;
-use common::identity::LeaseId;
-use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
-use common::ops::reply::{Lease, Leases, Revoked};
-use common::ops::request::Request;
+use distdb_protocol::client::Error;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use distdb_protocol::ops::reply::{Lease, Leases, Revoked};
+use distdb_protocol::ops::request::Request;
 use tokio::task::JoinHandle;
 
 use crate::api::auth::{self, MethodAuthRequirement};

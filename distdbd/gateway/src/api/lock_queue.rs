@@ -6,8 +6,8 @@
 //! deleted.
 
 use bytes::Bytes;
-use common::ops::span::Span;
 use distdb_client::Watch;
+use distdb_protocol::ops::span::Span;
 
 use crate::api::{keys, kv, lease, txn};
 use crate::node::{CallContext, TIMEOUT};

@@ -6,9 +6,9 @@
 #[cfg(test)]
 mod tests;
 
-use common::ops::reply::Item;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
 
 use crate::api::keys;
 use crate::node::CallContext;

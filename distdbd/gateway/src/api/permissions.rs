@@ -5,11 +5,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::client::Error;
-use common::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Read;
-use common::ops::request::Request;
+use distdb_protocol::client::Error;
+use distdb_protocol::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::request::Request;
 
 use crate::node::{CallContext, NodeHandle, TIMEOUT};
 use crate::status::advice_on_denial;

@@ -1,7 +1,7 @@
 //! Converts an etcd range request to a scan of the daemon, and the scan's result to etcd's
 //! response.
 
-use common::ops::scan::{Scan, Sort};
+use distdb_protocol::ops::scan::{Scan, Sort};
 
 use crate::api::keys;
 use crate::proto::{RangeRequest, RangeResponse, SortOrder, SortTarget};

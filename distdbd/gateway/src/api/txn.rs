@@ -3,12 +3,12 @@
 //! Even a read-only transaction needs a majority, because the daemon has only linearizable
 //! transactions.
 
-use common::ops::compare::{Relation, Target};
-use common::ops::request::Request;
-use common::ops::transaction::{
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::transaction::{
     Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, StepDone, Transacted, Transaction,
 };
-use common::value::Value;
+use distdb_protocol::value::Value;
 
 use crate::api::paged_scan::PagedRangeReader;
 use crate::api::range;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use common::ops::transaction::DEPTH_MAX;
-use common::sizes::RAFT_VALUE_BYTES_MAX;
+use distdb_protocol::ops::transaction::DEPTH_MAX;
+use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 
 use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::proto::{SortOrder, SortTarget};

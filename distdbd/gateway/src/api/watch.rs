@@ -30,10 +30,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::client::{Error, ErrorKind};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::range_watch::Progressed;
-use common::ops::request::Request;
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::range_watch::Progressed;
+use distdb_protocol::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::watch::feeds::WatchFeedSubscriptions;

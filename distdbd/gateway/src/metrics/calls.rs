@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::ops::metrics::Histogram;
+use distdb_protocol::ops::metrics::Histogram;
 use distdb_service::metrics::MetricsPage;
 
 use crate::status::Code;

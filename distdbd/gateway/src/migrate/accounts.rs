@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use common::kv::accounts::Accounts;
-use common::ops::etcd_auth::{AuthChange, AuthRefusal, ROOT};
+use distdb_protocol::ops::etcd_auth::{AuthChange, AuthRefusal, ROOT};
 
 use crate::api::auth::permission_of;
 use crate::client::{Client, EtcdCallError};

@@ -13,14 +13,14 @@ use std::mem::take;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::client::{Error, ErrorKind};
-use common::ops::etcd_auth::EtcdUser;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::put_many::{PlainPut, PutMany};
-use common::ops::reply::Written;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
-use common::ops::transaction::{Step, StepDone, Transacted, Transaction};
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::put_many::{PlainPut, PutMany};
+use distdb_protocol::ops::reply::Written;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::transaction::{Step, StepDone, Transacted, Transaction};
 use tokio::sync::oneshot;
 
 use crate::node::{CallContext, NodeHandle};
@@ -208,10 +208,10 @@ impl BatchableCall for Scan {
 
 #[cfg(test)]
 mod tests {
-    use common::key::Key;
-    use common::ops::request::Call;
-    use common::sizes::{BINARY_KEY_BYTES_MAX, LINE_BYTES_MAX};
-    use common::value::Value;
+    use distdb_protocol::key::Key;
+    use distdb_protocol::ops::request::Call;
+    use distdb_protocol::sizes::{BINARY_KEY_BYTES_MAX, LINE_BYTES_MAX};
+    use distdb_protocol::value::Value;
 
     use super::*;
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use common::ops::etcd_auth::EtcdUser;
-use common::ops::request::Request;
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::request::Request;
 
 #[derive(Debug, Clone)]
 pub(crate) enum CallPrincipal {

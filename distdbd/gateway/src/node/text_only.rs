@@ -1,12 +1,12 @@
 //! Rewrites byte ranges as text ranges, for a cluster before version 3. Such a cluster has no
 //! binary keys, so the rewritten request finds the same keys.
 
-use common::modes::end_of;
-use common::ops::failure::Failure;
-use common::ops::request::Request;
-use common::ops::span::Span;
-use common::ops::transaction::{Step, Transaction};
-use common::sizes::KEY_BYTES_MAX;
+use distdb_protocol::modes::end_of;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Step, Transaction};
+use distdb_protocol::sizes::KEY_BYTES_MAX;
 
 /// The last cluster version in which all keys must be UTF-8 text.
 pub(super) const VERSION_MAX: u32 = 2;

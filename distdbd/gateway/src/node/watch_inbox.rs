@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use common::ops::failure::Failure;
-use common::ops::range_watch::Progressed;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::range_watch::Progressed;
 use tokio::sync::Notify;
 
 use crate::metrics::{GaugeIncrementGuard, QUEUED_BYTES};

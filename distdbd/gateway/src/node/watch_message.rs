@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::key::Key;
-use common::ops::bytes::{Base64Bytes, TextBytes, join};
-use common::ops::failure::Failure;
-use common::ops::frame;
-use common::ops::range_watch::KeyMeta;
-use common::ops::watching::EventKind;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes, join};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::frame;
+use distdb_protocol::ops::range_watch::KeyMeta;
+use distdb_protocol::ops::watching::EventKind;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -115,8 +115,8 @@ fn event_of(event: FlatRangeEvent) -> Event {
 
 #[cfg(test)]
 mod tests {
-    use common::ops::Id;
-    use common::ops::watching::{Events, WatchLine};
+    use distdb_protocol::ops::Id;
+    use distdb_protocol::ops::watching::{Events, WatchLine};
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::ops::etcd_auth::{EtcdUser, NAME_BYTES_MAX};
+use distdb_protocol::ops::etcd_auth::{EtcdUser, NAME_BYTES_MAX};
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName};
 use rustls::ServerConnection;

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::ops::failure::ErrorCode;
-use common::ops::request::{Call, Request};
-use common::ops::status::{MemberProgress, Status as NodeStatus};
 use distdb_client::tokio::Client;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::{MemberProgress, Status as NodeStatus};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde::de::IgnoredAny;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use common::ops::metrics::{Histogram, Metrics};
-use common::ops::request::{Call, Request};
-use common::ops::status::{MemberStatus, Members, PeerState, Status};
 use distdb_client::tokio::Client;
+use distdb_protocol::ops::metrics::{Histogram, Metrics};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::{MemberStatus, Members, PeerState, Status};
 use distdb_service::metrics::MetricsPage;
 use serde::de::DeserializeOwned;
 

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use common::time::show_unix_ms;
+use distdb_protocol::time::show_unix_ms;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError as Defect, Error};
 

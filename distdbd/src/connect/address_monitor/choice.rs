@@ -29,7 +29,7 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::connect::address_monitor::ranking::{
     AddressRank, RankedAddress, are_neighbours, shared_bits,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use common::identity::NodeId;
-use common::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::time::Time;
 use rand::seq::SliceRandom;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;

@@ -1,11 +1,11 @@
-use common::key::Key;
-use common::ops::bytes::split;
-use common::ops::keys::Range;
-use common::ops::locks::Leader;
-use common::ops::reply::{Cancelled, Get, Holder, Item};
-use common::ops::request::Request;
-use common::sizes::{LISTS_MAX, UNREAD_BYTES_MAX, VALUE_BYTES_MAX};
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::split;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::locks::Leader;
+use distdb_protocol::ops::reply::{Cancelled, Get, Holder, Item};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::sizes::{LISTS_MAX, UNREAD_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::value::Value;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 

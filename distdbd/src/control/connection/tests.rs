@@ -88,7 +88,13 @@ async fn frames_and_lines_may_be_mixed_and_arrive_in_any_pieces() {
                 matches!(input, Some(ClientInput::Request { call, .. }) if call.request == sent.request)
             );
         }
-        assert!(budget.share(0).long_lines.try_take_many(common::sizes::LONG_LINES_MAX).is_some());
+        assert!(
+            budget
+                .share(0)
+                .long_lines
+                .try_take_many(distdb_protocol::sizes::LONG_LINES_MAX)
+                .is_some()
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use common::sizes::ANSWER_BYTES_MAX;
+use distdb_protocol::sizes::ANSWER_BYTES_MAX;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 

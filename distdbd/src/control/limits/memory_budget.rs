@@ -23,8 +23,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::identity::NodeName;
-use common::sizes::{ASKED_BYTES_MAX, LINE_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::sizes::{
+    ASKED_BYTES_MAX, LINE_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX,
+};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -449,7 +451,7 @@ mod tests {
         for part in &greedy {
             while part.take(5_000) {}
         }
-        assert!(budget.parts(&budget.share(70_002)).0.take(common::sizes::LINE_BYTES_MAX));
+        assert!(budget.parts(&budget.share(70_002)).0.take(distdb_protocol::sizes::LINE_BYTES_MAX));
     }
 
     #[test]

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use common::node::Node;
-use common::ops::agents::AgentInvite;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::needs::Need;
-use common::ops::request::{Call, Request};
-use common::ops::trust::Invite;
 use common::protocol::RequestId;
+use distdb_protocol::ops::agents::AgentInvite;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::needs::Need;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::trust::Invite;
 use tracing::Level;
 
 /// The list of keys in an audit log line is cut off after this many characters, so that a client

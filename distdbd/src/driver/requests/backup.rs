@@ -8,10 +8,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use common::backup::Source;
-use common::ops::backup::{Backup, BackupMore, BackupPiece};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::Reply;
 use common::protocol::RequestId;
+use distdb_protocol::ops::backup::{Backup, BackupMore, BackupPiece};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
 
 use crate::control::ClientInput;
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
 use std::{fs, io};
 
-use common::access::User;
 use common::cluster::hello::Purpose;
-use common::ops::admin::{Inspect, Recent};
-use common::ops::cluster::Report;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::Reply;
 use common::protocol::RequestId;
+use distdb_protocol::access::User;
+use distdb_protocol::ops::admin::{Inspect, Recent};
+use distdb_protocol::ops::cluster::Report;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::reply::Reply;
 use serde_json::{Value, json};
 
 use crate::args::DaemonArgs;

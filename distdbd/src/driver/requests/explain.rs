@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use common::cluster::survey::Survey;
 use common::node::{Findings, Node};
-use common::ops::admin::Explain;
-use common::ops::reply::Reply;
 use common::protocol::{Answer, Effects, RequestId};
+use distdb_protocol::ops::admin::Explain;
+use distdb_protocol::ops::reply::Reply;
 use tokio::sync::watch;
 
 use crate::driver::Driver;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use common::cluster::forming::{BootstrapIntent, SECRETS_VERSION};
-use common::ops::cluster::Fact;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::forming::{Init, Initialized};
-use common::ops::reply::Reply;
 use common::protocol::RequestId;
+use distdb_protocol::ops::cluster::Fact;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::forming::{Init, Initialized};
+use distdb_protocol::ops::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

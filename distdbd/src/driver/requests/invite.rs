@@ -1,12 +1,12 @@
 //! Generates the secret of an invitation, and the token that carries it. The secret is sent only to
 //! the client that requested the invitation.
 
-use common::identity::InvitationId;
-use common::invitation::token::Token;
 use common::node::Node;
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::trust::Invited;
+use distdb_protocol::identity::InvitationId;
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::trust::Invited;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::join::proof;

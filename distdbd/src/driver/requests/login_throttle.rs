@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::node::Node;
-use common::ops::etcd_auth::{AuthQuery, AuthQuestion};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::request::{Call, Request};
-use common::ops::urls::MemberUrls;
-use common::time::{Time, millis};
+use distdb_protocol::ops::etcd_auth::{AuthQuery, AuthQuestion};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::urls::MemberUrls;
+use distdb_protocol::time::{Time, millis};
 
 /// How many wrong passwords a caller may try in a burst for one etcd user. After that, the caller
 /// gets one attempt per [`INTERVAL`].

@@ -36,7 +36,7 @@ use common::node::Message;
 use common::peer::{fragment, frame};
 use common::raft::message::{Append, Message as Raft};
 use common::raft_mode::message::Message as RaftMode;
-use common::term::{EntryId, Term};
+use distdb_protocol::term::{EntryId, Term};
 use tokio::time::Instant;
 
 /// How many bytes a lane sends in one time slice: enough to fill a TLS record. The frame that

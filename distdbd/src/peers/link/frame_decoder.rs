@@ -3,7 +3,7 @@
 use bytes::{Buf, BytesMut};
 use common::peer::fragment::Reassembly;
 use common::peer::frame::{self, Frame, FrameError, Kind};
-use common::sizes::FRAME_BYTES_MAX;
+use distdb_protocol::sizes::FRAME_BYTES_MAX;
 
 use crate::peers::LamportStampedMessages;
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use common::peer::frame::Pulse;
-use common::time::{micros, millis};
+use distdb_protocol::time::{micros, millis};
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(500);

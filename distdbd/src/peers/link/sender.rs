@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use common::cluster::hello::Hello;
-use common::identity::NodeName;
 use common::peer::fragment;
+use distdb_protocol::identity::NodeName;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::time::Instant;

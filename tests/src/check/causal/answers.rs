@@ -14,18 +14,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::causal::write::Write;
-use common::clock::context::Context;
-use common::clock::{Dot, VectorClock};
-use common::identity::{NodeId, NodeName};
 use common::kv::command::Tag;
-use common::modes::{Mode, ModeTable, Resolver};
 use common::node::Node;
-use common::ops::acks::Acks;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys::{self, Element, Put, Resolve};
-use common::ops::reply::{Count, Delete, Get, List, Reply};
-use common::ops::request::{Call, Request};
 use common::protocol::{Answer, RequestId};
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::{NodeId, NodeName};
+use distdb_protocol::modes::{Mode, ModeTable, Resolver};
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Element, Put, Resolve};
+use distdb_protocol::ops::reply::{Count, Delete, Get, List, Reply};
+use distdb_protocol::ops::request::{Call, Request};
 
 use super::ledger::WriteLedger;
 use super::replicas::ReplicasCheck;

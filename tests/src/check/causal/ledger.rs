@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use common::causal::version::Version;
 use common::causal::write::Write;
-use common::clock::{Dot, VectorClock};
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::command::Tag;
+use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 
 /// All writes, each once.
 #[derive(Debug, Default)]

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::causal::version::Version;
 use common::causal::write::Write;
-use common::clock::Dot;
-use common::clock::context::Context;
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::command::Tag;
-use common::ops::keys::{Delete, Element, Incr, Put, Resolve, Selection};
-use common::ops::request::{Call, Request};
-use common::value::Value;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::{Delete, Element, Incr, Put, Resolve, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 
 use super::ledger::WriteLedger;
 

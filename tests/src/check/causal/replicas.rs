@@ -19,11 +19,11 @@ use common::causal::record::Step;
 use common::causal::store::Store;
 use common::causal::version::Version;
 use common::causal::write::Write;
-use common::clock::VectorClock;
-use common::identity::NodeId;
-use common::key::Key;
 use common::node::Record;
 use common::protocol::Envelope;
+use distdb_protocol::clock::VectorClock;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
 
 use super::ledger::WriteLedger;
 

@@ -9,9 +9,9 @@
 use std::collections::BTreeSet;
 
 use common::check::Violation;
-use common::clock::Dot;
-use common::clock::context::Context;
-use common::ops::reply::Reply;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::reply::Reply;
 
 /// Checks one client session, by remembering the writes that its answers have included.
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use common::causal::version::Version;
-use common::clock::Dot;
-use common::modes::Resolver;
-use common::ops::bytes::join;
-use common::ops::conflict::Sibling;
-use common::ops::reply::{Get, Item};
-use common::value::Value;
+use distdb_protocol::clock::Dot;
+use distdb_protocol::modes::Resolver;
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::conflict::Sibling;
+use distdb_protocol::ops::reply::{Get, Item};
+use distdb_protocol::value::Value;
 
 use super::origins::integer;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use common::identity::NodeId;
 use common::protocol::{Answer, Input, RequestId};
+use distdb_protocol::identity::NodeId;
 
 type RequestKey = (NodeId, RequestId);
 

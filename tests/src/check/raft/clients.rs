@@ -14,12 +14,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::key::Key;
 use common::kv::command::Tag;
-use common::ops::bytes::join;
-use common::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
-use common::ops::request::Request;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::value::Value;
 
 use super::historical_reads;
 use super::ledger::CommittedLedger;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
 use common::protocol::Envelope;
 use common::raft::Raft;
 use common::raft::message::Message;
-use common::term::Ballot;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::Ballot;
 
 /// Who led, and who voted for whom.
 #[derive(Debug, Default)]

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::key::Key;
-use common::ops::bytes::join;
-use common::ops::keys::{Diff, Get, History, Moment};
-use common::ops::reply::{Item, Reply, Version};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::keys::{Diff, Get, History, Moment};
+use distdb_protocol::ops::reply::{Item, Reply, Version};
+use distdb_protocol::ops::request::Request;
 
 use super::clients::value_of;
 use super::ledger::CommittedLedger;

@@ -14,24 +14,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
-
-use common::identity::NodeId;
-use common::key::Key;
 use common::kv::command::{Command, Proposal, Tag};
 use common::kv::history::Event as Change;
 use common::kv::outcome::Outcome;
 use common::kv::state::State;
 use common::kv::store::Item;
-use common::modes::Mode;
 use common::observe::{Event, Observed};
-use common::ops::keys::Put;
-use common::ops::request::Request;
 use common::raft::Raft;
 use common::raft::log::{Entry, Payload};
 use common::raft_mode::RaftMode;
-use common::term::{Index, Term};
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::{Index, Term};
+use distdb_protocol::value::Value;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::Model;
 

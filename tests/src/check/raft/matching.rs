@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
 use common::raft::Raft;
-use common::term::{EntryId, Index, Term};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index, Term};
 
 use super::ledger::hash;
 

@@ -8,14 +8,14 @@
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
 use common::node::{Node, Record};
 use common::observe::{Event, Observed};
 use common::protocol::Outbox;
 use common::raft::log::Log;
 use common::raft::message::Message;
 use common::raft::{self, Raft};
-use common::term::{EntryId, Index, Match};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::term::{EntryId, Index, Match};
 
 use super::elections::{of_raft, vote_in};
 

@@ -15,16 +15,16 @@ mod stream;
 
 use std::collections::BTreeMap;
 
-use common::identity::NodeId;
 use common::kv::state::State;
-use common::ops::Id;
-use common::ops::range_watch::Progressed;
-use common::ops::reply::Reply;
-use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::range_watch::Progressed;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Request;
+use stream::{CheckedWatch, RetainedRevisions, WatchParameters};
 
 use super::ledger::CommittedLedger;
-use stream::{CheckedWatch, RetainedRevisions, WatchParameters};
 
 /// The watches of all running processes.
 #[derive(Debug, Default)]

@@ -8,8 +8,8 @@
 
 use common::kv::history::Event;
 use common::kv::store::Item;
-use common::ops::bytes::join;
-use common::ops::watching::{Events, Joined, WatchEvent};
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::watching::{Events, Joined, WatchEvent};
 
 use super::ledger::CommittedLedger;
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use common::client::session::Seen;
-use common::ops::bytes;
-use common::ops::reply::{Get, Reply, ReplyLine};
-use common::ops::request::Call;
 use common::protocol::{Answer, RequestId};
+use distdb_protocol::client::session::Seen;
+use distdb_protocol::ops::bytes;
+use distdb_protocol::ops::reply::{Get, Reply, ReplyLine};
+use distdb_protocol::ops::request::Call;
 use serde_json::{Value as Json, json};
 
 use super::Outcome;

@@ -6,14 +6,15 @@ mod bootstrap;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use bootstrap::JoinProgress;
 use common::config::Seating;
-use common::identity::NodeId;
-use common::modes::Mode;
 use common::node::{Input as NodeInput, Node, Snapshot, Submitted, Task};
 use common::protocol::{Answer, Group, Input, Outbox, Protocol};
 use common::raft::Raft;
 use common::storage::snapshot::Content;
-use common::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::time::Time;
 
 use super::Outcome;
 use super::clients::ScriptClients;
@@ -22,7 +23,6 @@ use super::transcript::Transcript;
 use crate::check::causal::CausalChecks;
 use crate::check::raft::RaftChecks;
 use crate::host::{HeartbeatTiming, Host, Setup};
-use bootstrap::JoinProgress;
 
 const TIMING: HeartbeatTiming = HeartbeatTiming {
     heartbeat_interval: Duration::from_millis(100),

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use common::causal;
-use common::identity::NodeId;
 use common::kv::command::{Command, Proposal};
-use common::modes::Mode;
 use common::node::{Message, Node};
 use common::observe::{Arrival, CausalEvent, Event};
 use common::raft::log::{Log, Payload};
 use common::raft::message::{Append, Appended};
 use common::raft::{self, Raft};
 use common::raft_mode::message::{self as raft_mode, Answered, Ask};
-use common::term::{Ballot, EntryId, Index, Match};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{Ballot, EntryId, Index, Match};
 
 use crate::describe::{self, Names};
 

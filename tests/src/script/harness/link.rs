@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
-use common::invitation::{Ticket, Verifier};
-use common::ops::request::Request;
-use common::ops::trust::Invite;
 use common::protocol::Input;
+use distdb_protocol::invitation::{Ticket, Verifier};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::trust::Invite;
 
 use super::{BroadcastHarness, ScriptOutput, Verbosity, pair};
 

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use common::identity::NodeId;
 use common::node::{Input, Message, Node, Record, Submitted};
 use common::observe::{CausalEvent, Event};
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
 use common::protocol::{Effects, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::Save;
-use common::time::Time;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
+use distdb_protocol::time::Time;
 
 use crate::sim::dice::Dice;
 use crate::sim::event_queue::EventQueue;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use common::causal;
 use common::cluster::members::Member;
 use common::config::{Config, Keeping, Seating};
-use common::identity::{ClusterId, Keys};
 use common::kv::state::State;
-use common::modes::Mode;
 use common::node::{Found, Identity, Node};
 use common::raft::configuration::{Change, Configuration};
 use common::raft_mode::snapshot::Snapshot;
-use common::term::{EntryId, Index, Term};
+use distdb_protocol::identity::{ClusterId, Keys};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::term::{EntryId, Index, Term};
 
 use super::network::id_of;
 use crate::host::key_of;

@@ -1,12 +1,12 @@
 //! A lease holder's connection to a node. It drives a [`Machine`], a state machine of the client
 //! library, inside the simulator.
 
-use common::client::{Error, Machine, Output};
-use common::ops::Id;
-use common::ops::failure::Applied;
-use common::ops::request::Call;
 use common::protocol::{Answer, Input, RequestId};
-use common::time::Time;
+use distdb_protocol::client::{Error, Machine, Output};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::time::Time;
 
 use crate::sim::raft_clients::{line_of, lost};
 use crate::sim::world::World;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::config::{Policy, Profile as MemberProfile, VotingSettings};
-use common::time::millis;
+use distdb_protocol::time::millis;
 
 use super::super::dice::Dice;
 use super::Profile;

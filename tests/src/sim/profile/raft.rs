@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::modes::Mode;
+use distdb_protocol::modes::Mode;
 
 use super::super::dice::Dice;
 use super::Profile;

@@ -3,11 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
-use common::clock::context::Context;
-use common::ops::fault::FaultKind;
-use common::ops::keys::Put;
-use common::ops::request::{Call, Request};
-use common::sizes::VALUE_BYTES_MAX;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
 
 use super::clients::{ask_all, value};
 use super::harness::StormHarness;

@@ -12,14 +12,14 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::identity::NodeId;
-use common::ops::Id;
-use common::ops::admin::Watch;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::request::{Call, Request};
-use common::sizes::{ANSWER_BYTES_MAX, LINE_BYTES_MAX};
-use common::value::Value;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::{ANSWER_BYTES_MAX, LINE_BYTES_MAX};
+use distdb_protocol::value::Value;
 use serde::Deserialize;
 
 use crate::bounds::Bounds;

@@ -1,13 +1,14 @@
 //! Full disks: on one node, on a returning node, and on all nodes.
 
-use common::ops::admin;
-use common::ops::cluster::Explain;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Read;
-use common::ops::reply::Get;
-use common::ops::request::{Call, Request};
-use common::ops::status::Check;
 use std::time::Duration;
+
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::cluster::Explain;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reply::Get;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Check;
 
 use super::clients::{ask_all, value};
 use super::harness::{NODES, StormHarness};

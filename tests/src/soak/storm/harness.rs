@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::keys::Read;
-use common::ops::reply::Get;
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
-use common::sizes::NODE_BYTES_MAX;
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reply::Get;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
+use distdb_protocol::sizes::NODE_BYTES_MAX;
 
 use super::clients::{ask_all, value};
 use crate::cluster::LocalCluster;

@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
-use common::ops::admin::TransferLeader;
-use common::ops::cluster::Transferred;
-use common::ops::fault::FaultKind;
-use common::ops::request::Request;
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::request::Request;
 
 use super::clients::ask_at_random;
 use super::harness::{NODES, StormHarness};

@@ -3,19 +3,19 @@
 use std::thread;
 use std::time::Duration;
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::Id;
-use common::ops::admin::TransferLeader;
-use common::ops::cluster::Transferred;
-use common::ops::compare::Conditions;
-use common::ops::fault::FaultKind;
-use common::ops::keys::{Put, Selection};
-use common::ops::locks::{LeaseGrant, LeaseShow, Lock};
-use common::ops::reply::Lease;
-use common::ops::request::{Call, OnceId, Request};
-use common::ops::txn::Txn;
-use common::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::cluster::Transferred;
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::{Put, Selection};
+use distdb_protocol::ops::locks::{LeaseGrant, LeaseShow, Lock};
+use distdb_protocol::ops::reply::Lease;
+use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, follow, value};
 use super::harness::StormHarness;

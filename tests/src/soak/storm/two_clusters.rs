@@ -11,8 +11,8 @@ use std::process;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::modes::{Mode, Resolver, Rule};
-use common::ops::status::{PeerState, Status};
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::status::{PeerState, Status};
 
 use crate::cluster::LocalCluster;
 use crate::cluster::client::Client;

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::ops::Id;
-use common::ops::acks::Acks;
-use common::ops::admin::Watch;
-use common::ops::fault::FaultKind;
-use common::ops::keys::{Put, Read, Selection};
-use common::ops::request::{Call, Request};
-use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::fault::FaultKind;
+use distdb_protocol::ops::keys::{Put, Read, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, value};
 use super::harness::StormHarness;

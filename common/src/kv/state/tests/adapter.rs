@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{Delete, Put, Range};
+use distdb_protocol::ops::txn::Txn;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::*;
 use crate::kv::outcome::OpOutcome;
-use crate::ops::compare::{Compare, Relation, Target};
-use crate::ops::keys::{Delete, Put, Range};
-use crate::ops::txn::Txn;
 
 /// With 100 seeds, that is 100,000.
 const TXNS_OF_A_SEED: u64 = 1_000;

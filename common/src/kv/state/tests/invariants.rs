@@ -1,11 +1,12 @@
 //! Random commands keep the invariants of the state's tables, and a corrupted table is caught.
 
+use distdb_protocol::ops::locks::{LeaseGrant, Lock};
+use distdb_protocol::ops::watching::EventKind;
+
 use super::*;
 use crate::kv::journal::Journal;
 use crate::kv::lease;
 use crate::kv::store::Writing;
-use crate::ops::locks::{LeaseGrant, Lock};
-use crate::ops::watching::EventKind;
 
 fn any_request() -> impl Strategy<Value = Request> {
     let key = || "[a-c]".prop_map(|name| Key::try_from(name.as_str()).expect("a key"));

@@ -3,16 +3,17 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use crate::key::Key;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::ops::watching::EventKind;
+
 use crate::kv::history::Author;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
 use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::Item;
-use crate::ops::compare::{Compare, Relation, Target};
-use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
-use crate::ops::request::Request;
-use crate::ops::txn::Txn;
-use crate::ops::watching::EventKind;
 
 /// The most keys that a transaction removes by prefix: a refused transaction is undone, and may be
 /// tried often.

@@ -1,9 +1,10 @@
 //! Reads of the past through the index, against clones of the store. Revisions are large and out of
 //! order, and may change a key several times.
 
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::EventKind;
+
 use super::*;
-use crate::ops::span::Span;
-use crate::ops::watching::EventKind;
 
 /// A step: its first key, how many follow, and whether it stores or deletes them.
 type PutOrDeleteStep = (usize, usize, bool);

@@ -1,14 +1,15 @@
 //! Ranges and general transactions at their limits. The model in `tests` checks what they do.
 
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::scan::{Page, Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{DEPTH_MAX, Step, StepDone, Transaction};
+use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
+
 use super::*;
 use crate::backup::REVISION_GAP;
 use crate::kv::outcome::Remembered;
-use crate::ops::reply::Reply;
-use crate::ops::request::Call;
-use crate::ops::scan::{Page, Scan, Sort};
-use crate::ops::span::Span;
-use crate::ops::transaction::{DEPTH_MAX, Step, StepDone, Transaction};
-use crate::sizes::RAFT_VALUE_BYTES_MAX;
 
 #[test]
 fn pages_in_any_order_have_each_key_once() {

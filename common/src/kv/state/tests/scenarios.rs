@@ -1,13 +1,14 @@
 //! Minimal regression tests for bugs that random commands found, and for bugs of other systems.
 
+use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::keys::{Delete, Incr, Put};
+use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, Sharing};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::ops::watching::EventKind;
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
+
 use super::*;
 use crate::kv::lock::CLAIMS_MAX;
-use crate::ops::compare::{Compare, Conditions, Relation, Target};
-use crate::ops::keys::{Delete, Incr, Put};
-use crate::ops::locks::{Claimant, LeaseGrant, Lock, Sharing};
-use crate::ops::txn::Txn;
-use crate::ops::watching::EventKind;
-use crate::sizes::VALUE_BYTES_MAX;
 
 /// A state, with the position and the clock of its log.
 struct KvStateFixture {

@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use distdb_protocol::modes::{Resolver, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::sizes::VALUE_BYTES_MAX;
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
+
 use super::*;
 use crate::causal::Causal;
 use crate::cluster::members::Member;
 use crate::config::{Config, Keeping};
-use crate::modes::{Resolver, Rule};
 use crate::node::Node;
 use crate::node::{Input, Snapshot, Task};
-use crate::ops::admin::ModeSet;
-use crate::ops::keys::Selection;
-use crate::ops::request::{Call, Request};
 use crate::protocol::{Effects, Protocol, RequestId};
 use crate::raft_mode::RaftMode;
-use crate::sizes::VALUE_BYTES_MAX;
-use crate::time::Time;
-use crate::value::Value;
 
 /// A snapshot is due after 20 entries.
 fn config(mode: Mode) -> Config {

@@ -1,5 +1,6 @@
+use distdb_protocol::ops::status::MemberProgress::{CatchingUp, CaughtUp, Stalled};
+
 use super::*;
-use crate::ops::status::MemberProgress::{CatchingUp, CaughtUp, Stalled};
 
 #[test]
 fn a_started_node_is_ready_once_it_has_stored_what_its_leader_had() {

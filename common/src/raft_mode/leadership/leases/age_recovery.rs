@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
-use crate::identity::{LeaseId, NodeId};
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::term::Index;
+use distdb_protocol::time::Time;
+
 use crate::raft::Raft;
 use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::RaftResponder;
-use crate::term::Index;
-use crate::time::Time;
 
 /// How many election timeouts a read of a lease's remaining TTL may wait at a new leader. The
 /// leader must first learn from the voters when the lease was last renewed. If it has not by then,

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::identity::LeaseId;
-use crate::time::Time;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::time::Time;
 
 /// The deadlines of leases, indexed by lease and by time. A lease without one does not expire.
 ///

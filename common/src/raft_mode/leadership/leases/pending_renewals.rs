@@ -4,13 +4,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::identity::{LeaseId, NodeId};
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::locks::NamedLease;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::term::Index;
+
 use crate::kv::command::{Origin, Proposal};
 use crate::kv::outcome::{Outcome, Refused};
-use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::locks::NamedLease;
-use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
@@ -18,7 +20,6 @@ use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::renewal_priority::{RENEWAL_BYTES_MAX, renewed_lease};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
-use crate::term::Index;
 
 /// The most lease renewals that may wait in the leader's memory. Further renewals take the slower
 /// path through the Raft log, which has its own limits. A node allows about 20,000 pending

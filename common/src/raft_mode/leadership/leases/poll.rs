@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::identity::{LeaseId, NodeId};
+use distdb_protocol::identity::{LeaseId, NodeId};
+use distdb_protocol::term::Term;
+use distdb_protocol::time::Time;
+
 use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion, Message};
 use crate::raft_mode::responder::RaftResponder;
-use crate::term::Term;
-use crate::time::Time;
 
 /// A poll about leases that the leader has sent, and the voters that have answered it so far.
 #[derive(Debug)]

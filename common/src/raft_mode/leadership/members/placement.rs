@@ -1,17 +1,18 @@
 //! Validates `member_prune`, `member_swap` and `leader_zone`. Nothing is changed here.
 
-use crate::identity::NodeId;
-use crate::ops::cluster::MemberChanged;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::ops::cluster::MemberChanged;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
+use distdb_protocol::term::Index;
+use distdb_protocol::time::{Time, millis};
+
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft_mode::leadership::members::{
     MembershipChangePlan, check_lag, check_reserves, find_member, quorum_report,
 };
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
-use crate::term::Index;
-use crate::time::{Time, millis};
 
 pub(super) fn prune(
     replica: &Replica,

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
-use common::access::{ROLE, Right};
-use common::ops::access::{AccessRules, Allow};
-use common::ops::admin::Inspect;
-use common::ops::cluster::Report;
-use common::ops::request::{Call, Request};
-use common::ops::status::Members;
+use distdb_protocol::access::{ROLE, Right};
+use distdb_protocol::ops::access::{AccessRules, Allow};
+use distdb_protocol::ops::admin::Inspect;
+use distdb_protocol::ops::cluster::Report;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Members;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

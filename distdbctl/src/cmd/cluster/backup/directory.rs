@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use common::backup::directory::Chain;
 use common::backup::follow::Folder;
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::term::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 use crate::term::error::CliError;

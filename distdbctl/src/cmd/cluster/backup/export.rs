@@ -6,8 +6,8 @@ use std::path::Path;
 
 use common::backup::directory::Chain;
 use common::backup::{Contents, RestoreError, restore, restore_moment};
-use common::modes::{Mode, Resolver};
-use common::ops::keys::Moment;
+use distdb_protocol::modes::{Mode, Resolver};
+use distdb_protocol::ops::keys::Moment;
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};

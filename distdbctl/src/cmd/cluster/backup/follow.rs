@@ -8,14 +8,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use common::backup::directory::Keep;
 use common::backup::follow::{Answer, FollowError, Follower, Notice};
-use common::client::Patience;
-use common::client::retry::Awaits;
-use common::ops::backup::Backup;
-use common::ops::failure::ErrorCode;
-use common::ops::reply::Served;
-use common::ops::request::{Call, Request};
-use common::ops::status::{MemberProgress, Status};
-use common::time::{Time, millis};
+use distdb_protocol::client::Patience;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::backup::Backup;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::Served;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::{MemberProgress, Status};
+use distdb_protocol::time::{Time, millis};
 
 use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;

@@ -8,9 +8,9 @@ use common::backup::directory::Chain;
 use common::backup::format::{BackupError, Counts, Head, Reader};
 use common::backup::timeline::{Damage, Scan, Span, survey};
 use common::backup::{restore, verify_chain};
-use common::identity::{ClusterId, NodeName};
-use common::modes::Mode;
-use common::time::show_unix_ms;
+use distdb_protocol::identity::{ClusterId, NodeName};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::time::show_unix_ms;
 use serde::Serialize;
 
 use crate::cmd::cluster::backup::directory::names;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use common::client::decode;
-use common::ops::backup::BackupPiece;
-use common::ops::failure::Failure;
-use common::ops::frame;
-use common::ops::reply::Header;
-use common::ops::request::{Call, Request};
-use common::ops::status::Hello;
+use distdb_protocol::client::decode;
+use distdb_protocol::ops::backup::BackupPiece;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::frame;
+use distdb_protocol::ops::reply::Header;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Hello;
 
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use common::backup::format::{MAGIC, Reader};
-use common::identity::ClusterId;
+use distdb_protocol::identity::ClusterId;
 
 use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::{AtomicFile, unwritable};

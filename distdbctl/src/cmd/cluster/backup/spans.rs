@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use common::backup::timeline::{Cover, Scan, Span};
-use common::time::show_unix_ms;
+use distdb_protocol::time::show_unix_ms;
 use serde::Serialize;
 
 use crate::term::answer::{CommandOutput, TextOutput};

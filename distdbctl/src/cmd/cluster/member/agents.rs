@@ -2,10 +2,10 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use common::identity::NodeName;
-use common::ops::agents::{AgentList, AgentPage, AgentRevoke, AgentRevoked};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::request::Request;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::agents::{AgentList, AgentPage, AgentRevoke, AgentRevoked};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};

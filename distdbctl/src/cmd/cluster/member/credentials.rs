@@ -2,12 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use common::identity::{InvitationId, NodeName};
-use common::invitation::token::Token;
-use common::ops::agents::{InvitationList, ListedInvitation};
-use common::ops::request::Request;
-use common::ops::status::{MemberStatus, Members, PeerState};
-use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
+use distdb_protocol::identity::{InvitationId, NodeName};
+use distdb_protocol::invitation::token::Token;
+use distdb_protocol::ops::agents::{InvitationList, ListedInvitation};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{MemberStatus, Members, PeerState};
+use distdb_protocol::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
 use crate::support::changed_field::AnswerWithChanged;
 use crate::support::prepared_request::PreparedRequest;

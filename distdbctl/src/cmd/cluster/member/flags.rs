@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::access::ROLE;
-use common::identity::NodeName;
-use common::ops::placement::read_zone;
+use distdb_protocol::access::ROLE;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::placement::read_zone;
 
 use crate::support::changed_field::IfExistsFlag;
 use crate::term::arguments::duration;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use common::identity::NodeName;
-use common::ops::admin::TransferLeader;
-use common::ops::cluster::{MemberChanged, Transferred};
-use common::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap, ZoneStatus};
-use common::ops::request::Request;
-use common::ops::status::{MemberStatus, Members, Status};
-use common::time::millis;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::admin::TransferLeader;
+use distdb_protocol::ops::cluster::{MemberChanged, Transferred};
+use distdb_protocol::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap, ZoneStatus};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{MemberStatus, Members, Status};
+use distdb_protocol::time::millis;
 
 use crate::cmd::cluster::member::unsent_warning;
 use crate::support::prepared_request::PreparedRequest;

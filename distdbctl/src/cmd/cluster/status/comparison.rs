@@ -15,10 +15,10 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use common::client::retry::modes_of;
-use common::modes::Mode;
-use common::ops::request::Request;
-use common::ops::status::{Health, Status};
+use distdb_protocol::client::retry::modes_of;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::{Health, Status};
 
 use crate::term::client::{self, Deadline};
 use crate::term::flags::GlobalFlags;

@@ -1,6 +1,6 @@
 //! The list of members that `status` shows on a terminal.
 
-use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
+use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 
 use crate::term::table;
 

@@ -6,10 +6,10 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use common::key::Key;
-use common::ops::failure::Failure;
-use common::sizes::RAFT_VALUE_BYTES_MAX;
-use common::value::Value;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
+use distdb_protocol::value::Value;
 
 use crate::cmd::config::apply::{check_size, in_file};
 use crate::support::operands;

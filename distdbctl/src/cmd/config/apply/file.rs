@@ -6,10 +6,10 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::ValueEnum;
-use common::key::Key;
-use common::ops::failure::Failure;
-use common::value::Value;
 use distdb_input::text::CONVERT_HINT;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::value::Value;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;

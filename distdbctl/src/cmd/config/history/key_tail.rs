@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::keys;
-use common::ops::reply::{self, Version};
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys;
+use distdb_protocol::ops::reply::{self, Version};
+use distdb_protocol::ops::request::Request;
 
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
@@ -143,8 +143,8 @@ fn read_window(
 mod tests {
     use std::num::NonZeroU64;
 
-    use common::ops::failure::{ErrorCode, Failure};
-    use common::ops::watching::EventKind;
+    use distdb_protocol::ops::failure::{ErrorCode, Failure};
+    use distdb_protocol::ops::watching::EventKind;
     use proptest::prelude::*;
 
     use super::*;

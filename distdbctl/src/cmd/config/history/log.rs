@@ -4,18 +4,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use common::client::watch::{Event, Watches};
-use common::key::Key;
-use common::modes::{Mode, ModeTable};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Get, Moment, Range};
-use common::ops::range_watch::WatchRange;
-use common::ops::reply::{self, Item, Version};
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan, Sort};
-use common::ops::span::Span;
-use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
+use distdb_protocol::client::watch::{Event, Watches};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Get, Moment, Range};
+use distdb_protocol::ops::range_watch::WatchRange;
+use distdb_protocol::ops::reply::{self, Item, Version};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan, Sort};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 use serde::Serialize;
 
 use crate::cmd::config::history::{HistoryArgs, cells, key_tail, prefix_tail};

@@ -19,11 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use common::ops::keys::Read;
-use common::ops::reply::Item;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan, Sort};
-use common::ops::span::Span;
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan, Sort};
+use distdb_protocol::ops::span::Span;
 
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
@@ -271,7 +271,7 @@ impl SampleInterval<'_> {
 mod tests {
     use std::cell::Cell;
 
-    use common::key::Key;
+    use distdb_protocol::key::Key;
     use proptest::prelude::*;
 
     use super::*;

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::key::Key;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Range;
-use common::ops::reply::{Item, List};
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::{Item, List};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
 
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};

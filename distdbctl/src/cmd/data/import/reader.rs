@@ -4,8 +4,8 @@
 //! as "flat", with each field as a key, only if it is the entire input. Among other objects, it is
 //! more likely an entry with wrong field names.
 
-use common::ops::failure::Failure;
 use distdb_input::text::CONVERT_HINT;
+use distdb_protocol::ops::failure::Failure;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

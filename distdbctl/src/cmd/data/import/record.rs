@@ -9,7 +9,7 @@
 //! list     {"key":"a","value":"1","create_revision":2,"mod_revision":2,"version":1}
 //! ```
 
-use common::key::Key;
+use distdb_protocol::key::Key;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::key::Key;
-use common::ops::reply::Get;
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::reply::Get;
+use distdb_protocol::ops::request::Request;
 
 use crate::formats::import_warnings::shown;
 use crate::term::answer;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use common::client::pipeline::Asked;
-use common::client::retry::{Awaits, modes_of};
-use common::clock::context::Context;
-use common::key::Key;
-use common::modes::{Mode, ModeTable, Resolver, Rule};
-use common::ops::compare::Conditions;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Element, Range};
-use common::ops::reply;
-use common::ops::request::{Call, Request};
-use common::ops::status::Status;
-use common::value::Value;
+use distdb_protocol::client::pipeline::Asked;
+use distdb_protocol::client::retry::{Awaits, modes_of};
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable, Resolver, Rule};
+use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{self, Element, Range};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
+use distdb_protocol::value::Value;
 
 use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
 use crate::cmd::data::import::flags::ImportConflictPolicy;

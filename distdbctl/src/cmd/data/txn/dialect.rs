@@ -3,7 +3,7 @@
 //! etcdctl's input has three sections with one item per line, and an empty line after each: the
 //! conditions, the operations to run if they hold, and the operations to run if not.
 
-use common::ops::request::Request;
+use distdb_protocol::ops::request::Request;
 
 use super::grammar::{TxnBranch, TxnOpSeparators, TxnParser};
 use super::lexer::{LINE_ENDS, TxnDiagnostic, TxnDialect};

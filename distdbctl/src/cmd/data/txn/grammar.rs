@@ -20,18 +20,18 @@ mod nested;
 
 use std::str::FromStr;
 
-use common::client::txn;
-use common::identity::LeaseId;
-use common::key::{Key, check_prefix};
-use common::ops::compare::{Relation, Target};
-use common::ops::failure::Failure;
-use common::ops::keys::Incr;
-use common::ops::number::Number;
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Scan};
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, Comparison, Step, Transaction};
-use common::value::Value;
+use distdb_protocol::client::txn;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::{Key, check_prefix};
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::keys::Incr;
+use distdb_protocol::ops::number::Number;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Assign, Comparison, Step, Transaction};
+use distdb_protocol::value::Value;
 
 use super::excerpt::hides_values;
 use super::lexer::{TxnDiagnostic, TxnDialect, TxnLexer, TxnWord};

@@ -12,8 +12,8 @@
 //! For compatibility, `put KEY --keep-value` stores the word `--keep-value`. Keeping a value
 //! therefore has its own verb, `touch`.
 
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, DEPTH_MAX, Step};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Assign, DEPTH_MAX, Step};
 
 use super::{TxnDiagnostic, TxnDialect, TxnParser, TxnWord};
 

@@ -1,10 +1,10 @@
 //! Prints what a transaction did.
 
-use common::client::txn;
-use common::ops::reply::TxnDone;
-use common::ops::request::Request;
-use common::ops::scan::Page;
-use common::ops::transaction::{Step, StepDone, Transacted};
+use distdb_protocol::client::txn;
+use distdb_protocol::ops::reply::TxnDone;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::Page;
+use distdb_protocol::ops::transaction::{Step, StepDone, Transacted};
 use serde::Serialize;
 
 use crate::support::printing::truncation;

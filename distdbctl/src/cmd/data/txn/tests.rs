@@ -1,9 +1,9 @@
 //! Texts as people write them, and the transactions that they stand for.
 
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{Incr, Range, Selection};
-use common::ops::txn::Txn;
-use common::value::Value;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::keys::{Incr, Range, Selection};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::value::Value;
 
 use super::lexer::TxnDiagnostic;
 use super::*;
@@ -277,7 +277,7 @@ fn valid(text: &str) -> Txn {
     parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn key(text: &str) -> common::key::Key {
+fn key(text: &str) -> distdb_protocol::key::Key {
     text.try_into().expect("a key")
 }
 

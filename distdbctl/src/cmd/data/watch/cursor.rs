@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::request::Request;
-use common::ops::status::Hello;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
 use crate::term::client::CliNodeClient;

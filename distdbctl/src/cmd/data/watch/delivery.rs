@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::ops::watching::WatchEvent;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::watching::WatchEvent;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
@@ -117,8 +117,8 @@ impl<'a> WatchChangeConsumer<'a> {
         Ok(match ended {
             Some((end, handled)) => {
                 delivered.truncate(handled);
-                // Save the progress in the `--cursor` file, unless the changes belong to the initial
-                // listing of keys. The file can't record a position within that listing.
+                // Save the progress in the `--cursor` file, unless the changes belong to the
+                // initial listing of keys. The file can't record a position within that listing.
                 let is_noted = handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
@@ -304,9 +304,9 @@ pub(super) fn print_progress(progress: u64, output: &mut CliOutputStreams) -> Re
 
 #[cfg(test)]
 mod tests {
-    use common::ops::bytes;
-    use common::ops::watching::EventKind;
-    use common::value::Value;
+    use distdb_protocol::ops::bytes;
+    use distdb_protocol::ops::watching::EventKind;
+    use distdb_protocol::value::Value;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, ValueEnum};
-use common::ops::watching::EventKind;
+use distdb_protocol::ops::watching::EventKind;
 
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::ranges::RangeFlags;

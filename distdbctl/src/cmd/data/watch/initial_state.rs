@@ -1,13 +1,13 @@
 //! The initial state of a watch: all its keys in raft mode at one revision, read page by page,
 //! regardless of concurrent writes.
 
-use common::modes::Mode;
-use common::ops::keys::{Moment, Range, Selection};
-use common::ops::reply::{Item, ReplyLine};
-use common::ops::request::Request;
-use common::ops::scan::Scan;
-use common::ops::span::Span;
-use common::ops::watching::{EventKind, WatchEvent};
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::{Moment, Range, Selection};
+use distdb_protocol::ops::reply::{Item, ReplyLine};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::Scan;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
 use crate::term::client::{CliNodeClient, decode};

@@ -3,13 +3,13 @@
 use std::os::fd::BorrowedFd;
 use std::time::Instant;
 
-use common::client::Machine;
-use common::client::watch::{CONNECT_MAX, Changes, Event, SILENCE_MAX, Watches};
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::watching::{WatchBegun, WatchEvent};
 use distdb_client::raw::Clock;
+use distdb_protocol::client::Machine;
+use distdb_protocol::client::watch::{CONNECT_MAX, Changes, Event, SILENCE_MAX, Watches};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::watching::{WatchBegun, WatchEvent};
 
 use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
 use crate::term::client::{CliNodeClient, Deadline};

@@ -87,10 +87,10 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::ops::request::Request;
-use common::ops::status::Hello;
-use common::time::Time;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
+use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::ExecArgs;
 use crate::cmd::jobs::exec::command::{RESTARTING, RestartableCommand};

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use common::key::Key;
-use common::ops::keys::Selection;
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::support::job_flags::FirstReadFlags;

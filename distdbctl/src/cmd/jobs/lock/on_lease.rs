@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use common::client::Machine;
-use common::identity::LeaseId;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::locks::{Leader, Sharing};
-use common::ops::reply::{Claimed, Holder};
-use common::ops::request::Request;
 use distdb_client::raw::{self, Clock};
+use distdb_protocol::client::Machine;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::locks::{Leader, Sharing};
+use distdb_protocol::ops::reply::{Claimed, Holder};
+use distdb_protocol::ops::request::Request;
 
 use crate::cmd::jobs::lock::withdrawable_claim::{ClaimDecision, WithdrawableClaim};
 use crate::process::boottime::{BootClockInstant, BootClockTimer};

@@ -8,20 +8,20 @@
 //! All attempts carry one request id. An attempt that a stalled node passes on after the withdrawal
 //! is therefore a duplicate, and does not join the queue again.
 //!
-//! *Not done*: the cluster remembers a request id for [`common::ops::REMEMBERED`]. A node that
-//! stalls for longer with an unread attempt can still add the claim. It ends with its lease.
+//! *Not done*: the cluster remembers a request id for [`distdb_protocol::ops::REMEMBERED`]. A node
+//! that stalls for longer with an unread attempt can still add the claim. It ends with its lease.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::client::retry::Awaits;
-use common::client::{Error, ErrorKind, Machine, Output, Patience, Policy, decode};
-use common::ops::Id;
-use common::ops::admin::Cancel;
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::reply::Claimed;
-use common::ops::request::{Call, Request, RequestTag};
-use common::time::Time;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::{Error, ErrorKind, Machine, Output, Patience, Policy, decode};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::admin::Cancel;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::Claimed;
+use distdb_protocol::ops::request::{Call, Request, RequestTag};
+use distdb_protocol::time::Time;
 use serde::Deserialize;
 
 const LOCK_ID: Id = Id::Unsigned(1);
@@ -238,9 +238,9 @@ impl Machine for WithdrawableClaim {
 
 #[cfg(test)]
 mod tests {
-    use common::identity::LeaseId;
-    use common::key::Key;
-    use common::ops::locks::Lock;
+    use distdb_protocol::identity::LeaseId;
+    use distdb_protocol::key::Key;
+    use distdb_protocol::ops::locks::Lock;
     use serde_json::{Value, json};
 
     use super::*;

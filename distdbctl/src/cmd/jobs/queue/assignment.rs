@@ -5,11 +5,11 @@
 //! together, so the other workers' items stay the same, and all can claim at the same time. Tickets
 //! only avoid conflicts: the claim's own conditions keep an item from being taken twice.
 
-use common::key::Key;
-use common::modes::Mode;
-use common::ops::keys::Range;
-use common::ops::reply::List;
-use common::ops::request::Request;
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::List;
+use distdb_protocol::ops::request::Request;
 
 use crate::cmd::jobs::queue::{QueueKeys, free_items};
 use crate::term::client::CliNodeClient;

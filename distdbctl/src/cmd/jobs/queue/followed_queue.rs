@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::ops::watching::{EventKind, WatchEvent};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;

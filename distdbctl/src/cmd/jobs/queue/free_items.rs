@@ -7,13 +7,13 @@
 //! Limit: a `taken/` key that has neither an item nor a `tries/` key hides one free item until it
 //! expires. That happens only if somebody deletes both of those keys by hand.
 
-use common::key::Key;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{Moment, Range, Read};
-use common::ops::reply::List;
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan};
-use common::ops::span::Span;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Moment, Range, Read};
+use distdb_protocol::ops::reply::List;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::span::Span;
 
 use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
 use crate::term::client::CliNodeClient;

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use common::client::watch::Event;
-use common::key::Key;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Selection;
-use common::ops::reply::{Delete, Written};
-use common::ops::request::Request;
-use common::ops::txn::TXN_OPS_MAX;
+use distdb_protocol::client::watch::Event;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::{Delete, Written};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::TXN_OPS_MAX;
 
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;

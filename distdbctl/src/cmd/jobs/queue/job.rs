@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use common::key::Key;
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Incr, Put, Selection};
-use common::ops::locks::LeaseGrant;
-use common::ops::reply::{Get, Lease, OpDone, TxnDone};
-use common::ops::request::Request;
-use common::ops::txn::Txn;
-use common::time::millis;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::compare::{Compare, Relation, Target};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Incr, Put, Selection};
+use distdb_protocol::ops::locks::LeaseGrant;
+use distdb_protocol::ops::reply::{Get, Lease, OpDone, TxnDone};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::time::millis;
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::{DELAYED, QueueKeys};

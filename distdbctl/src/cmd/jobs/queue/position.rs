@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use common::key::Key;
+use distdb_protocol::key::Key;
 
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 

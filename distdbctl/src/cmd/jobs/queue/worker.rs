@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use common::key::Key;
-use common::ops::keys::Put;
-use common::ops::reply::TxnDone;
-use common::ops::request::Request;
-use common::ops::txn::Txn;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::reply::TxnDone;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::txn::Txn;
 
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;

@@ -8,7 +8,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use common::identity::{ClusterId, LeaseId};
+use distdb_protocol::identity::{ClusterId, LeaseId};
 
 /// A Linux abstract socket, named after a lease. It exists only as long as this process, so other
 /// `register` processes on the machine can tell whether the lease's owner is alive.

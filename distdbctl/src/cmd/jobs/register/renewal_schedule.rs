@@ -5,7 +5,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use common::time::millis;
+use distdb_protocol::time::millis;
 
 pub(super) struct RenewalSchedule {
     period_ms: u64,

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use common::ops::request::Request;
-use common::ops::status::Hello;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
 
 use crate::cmd::jobs::render::RETRY_PAUSES;
 use crate::cmd::jobs::render::flags::RenderArgs;

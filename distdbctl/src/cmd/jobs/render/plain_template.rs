@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
-use common::key::{Key, check_prefix};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
 use distdb_input::text::CONVERT_HINT;
+use distdb_protocol::key::{Key, check_prefix};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
 
 use crate::formats::{excerpt, template_syntax};
 use crate::support::prefix_checks;

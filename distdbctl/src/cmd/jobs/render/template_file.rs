@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 
-use common::identity::NodeName;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
+use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
 
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::plain_template::PlainTemplate;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::Selection;
-use common::ops::reply::Item;
-use common::ops::request::Request;
-use common::ops::status::Hello;
-use common::time::Time;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
+use distdb_protocol::time::Time;
 use serde::Serialize;
 
 use crate::support::key_snapshot::LazyKeyValueSnapshot;

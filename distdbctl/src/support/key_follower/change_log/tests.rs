@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use common::client::watch::Watches;
-use common::client::{Machine, Output, Policy};
-use common::ops::admin::Watch;
-use common::ops::keys::Selection;
-use common::ops::request::Request;
-use common::time::Time;
+use distdb_protocol::client::watch::Watches;
+use distdb_protocol::client::{Machine, Output, Policy};
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::time::Time;
 use serde_json::{Value, json};
 
 use super::*;

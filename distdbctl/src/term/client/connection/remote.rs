@@ -11,8 +11,8 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::{Channel, Connection, ReceiveError};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use serde::{Deserialize, Serialize};
 
 use crate::term::error::{CliError, LocalErrorCode};

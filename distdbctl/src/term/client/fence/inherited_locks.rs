@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use common::identity::ClusterId;
+use distdb_protocol::identity::ClusterId;
 use nix::unistd::getsid;
 
 const VARIABLE: &str = "DISTDB_FENCES";

@@ -1,16 +1,16 @@
 //! Decides how a write carries a fencing token, without changing what the write does.
 
-use common::modes::{Mode, ModeTable, end_of};
-use common::ops::acks::Acks;
-use common::ops::failure::ErrorCode;
-use common::ops::fenced::FencedTransaction;
-use common::ops::keys::{Incr, Selection};
-use common::ops::request::{Call, Request};
-use common::ops::span::Span;
-use common::ops::transaction::{Step, Transaction};
-use common::ops::txn::Txn;
-use common::ops::view::Keys;
-use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
+use distdb_protocol::modes::{Mode, ModeTable, end_of};
+use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::fenced::FencedTransaction;
+use distdb_protocol::ops::keys::{Incr, Selection};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{Step, Transaction};
+use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::ops::view::Keys;
+use distdb_protocol::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
 
 use crate::term::client::fence::reply;
 use crate::term::error::{CliError, CliErrorCode};
@@ -238,8 +238,8 @@ fn mixed_prefix<'a>(span: &'a Span, facts: &ClusterFacts) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use common::key::Key;
-    use common::modes::Rule;
+    use distdb_protocol::key::Key;
+    use distdb_protocol::modes::Rule;
     use proptest::prelude::*;
 
     use super::*;

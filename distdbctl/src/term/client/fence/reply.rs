@@ -1,10 +1,12 @@
 //! Converts the answer to a fenced transaction into the answer to the request that it has replaced.
 
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::reply::{Count, Delete, Get, List, OpDone, Reply, ReplyLine, TxnDone, Written};
-use common::ops::request::Request;
-use common::ops::scan::{Page, RangeDeleted};
-use common::ops::transaction::{StepDone, Transacted};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reply::{
+    Count, Delete, Get, List, OpDone, Reply, ReplyLine, TxnDone, Written,
+};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{Page, RangeDeleted};
+use distdb_protocol::ops::transaction::{StepDone, Transacted};
 
 /// The most keys that a list in a `txn` returns. The log's entries depend on it, so it is fixed.
 const LIST_MAX: u64 = 1_000;

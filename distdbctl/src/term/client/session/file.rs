@@ -6,9 +6,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::client::session::Seen;
-use common::clock::context::Context;
-use common::identity::ClusterId;
+use distdb_protocol::client::session::Seen;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::ClusterId;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use common::client::session::Seen;
-use common::ops::request::Request;
+use distdb_protocol::client::session::Seen;
+use distdb_protocol::ops::request::Request;
 
 use crate::term::client::session::file::SessionFile;
 use crate::term::error::CliError;

@@ -6,15 +6,15 @@ use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-use common::client::session::{Seen, concerns};
-use common::clock::Dot;
-use common::clock::context::Context;
-use common::identity::{ClusterId, NodeId};
-use common::key::Key;
-use common::ops::keys::{Get, Put, Range, Read, Selection};
-use common::ops::reply;
-use common::ops::request::{Call, Request};
-use common::value::Value;
+use distdb_protocol::client::session::{Seen, concerns};
+use distdb_protocol::clock::Dot;
+use distdb_protocol::clock::context::Context;
+use distdb_protocol::identity::{ClusterId, NodeId};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::{Get, Put, Range, Read, Selection};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::value::Value;
 use proptest::prelude::*;
 
 use crate::cli::args::{self, CliArgs};

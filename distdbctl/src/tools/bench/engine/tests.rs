@@ -43,7 +43,7 @@ fn run(sockets: Vec<PathBuf>, duration: Duration) -> BenchStats {
         value_size: 5,
         keys: 10,
         key_prefix: "bench/".to_owned(),
-        acks: common::ops::acks::Acks::default(),
+        acks: distdb_protocol::ops::acks::Acks::default(),
         keep: false,
         freshness: FreshnessFlags::default(),
         watchers: 1,

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::key::Key;
-
-use crate::tools::check::report::ConsistencyViolation;
-use crate::tools::check::writer::RecordedWrite;
+use distdb_protocol::key::Key;
 
 use super::{DeliveredWatchEvents, DeliveredWatchLine};
+use crate::tools::check::report::ConsistencyViolation;
+use crate::tools::check::writer::RecordedWrite;
 
 /// The writes that the clients of the watch check have sent. Every watch must deliver the
 /// acknowledged writes, and may deliver the writes whose outcome is unknown.

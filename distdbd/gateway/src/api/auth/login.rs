@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
-use common::ops::etcd_auth::{AuthQuestion, AuthRefusal, NAME_BYTES_MAX};
+use distdb_protocol::ops::etcd_auth::{AuthQuestion, AuthRefusal, NAME_BYTES_MAX};
 
 use crate::api::auth::login_cache::LoginDigests;
 use crate::api::auth::login_limits::LoginAttempt;

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::ops::etcd_auth::AuthFacts;
+use distdb_protocol::ops::etcd_auth::AuthFacts;
 use ring::hmac::{self, HMAC_SHA256};
 
 use crate::password;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::ops::span::Span;
-use common::value::Value;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::value::Value;
 use tokio::task::{JoinSet, yield_now};
 
 use super::*;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::ops::Id;
-use common::ops::range_watch::Progress;
-use common::ops::request::Request;
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::range_watch::Progress;
+use distdb_protocol::ops::request::Request;
 
 use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};

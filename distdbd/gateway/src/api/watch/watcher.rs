@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use common::ops::range_watch::WatchRange;
-use common::ops::watching::EventKind;
+use distdb_protocol::ops::range_watch::WatchRange;
+use distdb_protocol::ops::watching::EventKind;
 
 use crate::api::keys::{self, ZERO};
 use crate::api::kv;

@@ -1,6 +1,6 @@
 use common::raft::log::{Entry, Payload};
 use common::raft_mode::message::Ask;
-use common::term::{Ballot, Index, Stamp};
+use distdb_protocol::term::{Ballot, Index, Stamp};
 
 use super::*;
 use crate::peers::link::frame_decoder::PeerFrameDecoder;

@@ -2,16 +2,16 @@
 
 use common::kv::history::Event;
 use common::kv::store::Item;
-use common::ops::Id;
-use common::ops::access::By;
-use common::ops::admin::Watch;
-use common::ops::bytes::join;
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::range_watch::{KeyMeta, RangeEvent};
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::span::Span;
-use common::ops::watching::{EventKinds, Events, WatchLine};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::access::By;
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::range_watch::{KeyMeta, RangeEvent};
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKinds, Events, WatchLine};
 
 use crate::check::raft::ledger::CommittedLedger;
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::Reception;
-use common::identity::ClusterId;
-use common::invitation::{Ticket, Verifier};
-use common::modes::{Mode, Resolver, Rule};
 use common::node::Node;
-use common::ops::admin::ModeSet;
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::ops::trust::Invite;
 use common::protocol::Input;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::invitation::{Ticket, Verifier};
+use distdb_protocol::modes::{Mode, Resolver, Rule};
+use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::trust::Invite;
 
 use super::{DurableHarness, Outcome, ScriptMachine, TIMING, id_of};
 use crate::check::causal::CausalChecks;

@@ -1,7 +1,7 @@
 //! A dedicated connection that sends many reads to one node at once.
 
-use common::client::retry::Awaits;
-use common::ops::request::Request;
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::client::{CliNodeClient, decode};

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use common::client::watch::{Event, Watches};
-use common::key::Key;
-use common::modes::{Mode, ModeTable};
-use common::ops::admin::Watch;
-use common::ops::keys::Selection;
-use common::ops::request::Request;
-use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
+use distdb_protocol::client::watch::{Event, Watches};
+use distdb_protocol::key::Key;
+use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::admin::Watch;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
 use crate::cmd::cluster::backup::format2::bulk::LegacyBackupConnection;
 use crate::term::error::CliError;

@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use common::identity::LeaseId;
-use common::key::Key;
-use common::ops::locks::Sharing;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::Sharing;
 use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::term::client::CliNodeClient;

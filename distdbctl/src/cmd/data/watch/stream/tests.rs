@@ -4,8 +4,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use common::client::watch::PROGRESS;
-use common::ops::keys::Selection;
+use distdb_protocol::client::watch::PROGRESS;
+use distdb_protocol::ops::keys::Selection;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::support::rollout::records::{CrashCount, PrefixState};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 /// How long the `--check` command must keep passing before the service counts as healthy. This
 /// gives load balancers time to discover the service. A shorter `--min-healthy` overrides it.

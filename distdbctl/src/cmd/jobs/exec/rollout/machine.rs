@@ -8,7 +8,7 @@ mod phases;
 use std::mem;
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::command::{KEPT, usable};
 use crate::cmd::jobs::exec::rollout::bookkeeping::{self, ProcessFacts, RolloutTurn, TurnResult};

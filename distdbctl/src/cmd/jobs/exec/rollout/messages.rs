@@ -1,6 +1,6 @@
 //! The events that the rollout's state machine receives, and the actions that it returns.
 
-use common::identity::ClusterId;
+use distdb_protocol::identity::ClusterId;
 
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{

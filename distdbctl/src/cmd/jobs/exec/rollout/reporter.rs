@@ -7,13 +7,13 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use common::identity::{ClusterId, LeaseId};
-use common::ops::keys::{Put, Range};
-use common::ops::locks::{LeaseGrant, NamedLease};
-use common::ops::reply::{Lease, List};
-use common::ops::request::Request;
-use common::ops::status::Hello;
-use common::time::millis;
+use distdb_protocol::identity::{ClusterId, LeaseId};
+use distdb_protocol::ops::keys::{Put, Range};
+use distdb_protocol::ops::locks::{LeaseGrant, NamedLease};
+use distdb_protocol::ops::reply::{Lease, List};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Hello;
+use distdb_protocol::time::millis;
 use serde::de::IgnoredAny;
 
 use crate::cmd::jobs::exec::rollout::messages::OwnReport;

@@ -1,6 +1,6 @@
 //! What a process does when its command ends, is asked to stop, or loses a process to an OOM kill.
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::rollout::bookkeeping::{RolloutTurn, TurnResult};

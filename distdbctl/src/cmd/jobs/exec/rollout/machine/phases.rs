@@ -1,6 +1,6 @@
 //! The phases that a process of a rollout goes through: those of its turn, and of its command.
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::rollout::bookkeeping::RolloutTurn;
 

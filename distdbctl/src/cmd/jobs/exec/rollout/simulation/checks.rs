@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::rollout::messages::RolloutAction;
 use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;

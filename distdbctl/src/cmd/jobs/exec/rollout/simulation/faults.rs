@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 use rand::RngExt;
 
 use crate::cmd::jobs::exec::rollout::messages::RolloutEvent;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::time::Time;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

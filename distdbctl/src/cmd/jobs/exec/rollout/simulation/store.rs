@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-use common::identity::ClusterId;
-use common::key::Key;
-use common::ops::failure::{ErrorCode, Failure};
-use common::time::Time;
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::time::Time;
 
 use crate::support::rollout::records::{
     PrefixState, ProcessReport, RolloutRecord, RolloutRecords, StoredRecords, Written,

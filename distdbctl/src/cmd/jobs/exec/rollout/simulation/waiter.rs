@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
 use crate::support::rollout::QUEUE_TIME;

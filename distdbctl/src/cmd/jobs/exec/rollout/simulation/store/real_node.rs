@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use common::ops::request::{Call, Request};
-use common::ops::status::Hello;
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Hello;
 use serde_json::json;
 use tempfile::TempDir;
 
