@@ -74,23 +74,17 @@
 mod clients;
 mod disk;
 mod heartbeats;
-pub mod hybrid;
 mod invariants;
 pub mod log;
 pub mod message;
-pub mod patch;
 pub mod record;
 mod replication;
-pub mod snapshot;
+pub(crate) mod snapshot;
 mod status_report;
-pub mod store;
 #[cfg(test)]
 mod tests;
 mod trace_events;
 mod transfer;
-pub mod tree;
-pub mod version;
-pub mod write;
 
 pub(crate) use disk::recovery::CausalLogReplay;
 pub use disk::recovery::RecoverError;
@@ -103,6 +97,9 @@ use distdb_protocol::key::Key;
 use distdb_protocol::modes::ModeTable;
 use distdb_protocol::ops::failure::DiskFullPeriod;
 use distdb_protocol::time::{Time, Timers};
+use distdb_store::causal::hybrid::HybridClock;
+use distdb_store::causal::store::Store;
+use distdb_store::kv::session::Sessions;
 use rand_chacha::ChaCha8Rng;
 
 use crate::causal::clients::acks::AckWaiters;
@@ -111,18 +108,15 @@ use crate::causal::clients::prefix_deletion::CausalPrefixDeletions;
 use crate::causal::disk::durability::{ClocksAtWalRecordEnd, WalRecordAwaitingFsync};
 use crate::causal::disk::persistence::{SnapshotSchedule, UnsavedWalSteps};
 use crate::causal::heartbeats::state::Heartbeats;
-use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
 use crate::causal::record::{Record, Step};
 use crate::causal::replication::delivery::DeliveryBuffer;
 use crate::causal::replication::peer::CausalPeer;
 use crate::causal::replication::unsent::DelayedClock;
-use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
 use crate::causal::transfer::state::Transfers;
 use crate::config::Config;
-use crate::kv::session::Sessions;
 use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
@@ -223,7 +217,7 @@ enum CausalTimer {
 impl Protocol for Causal {
     type Message = Message;
     type Record = Record;
-    type Snapshot = Box<snapshot::Snapshot>;
+    type Snapshot = Box<distdb_store::causal::Snapshot>;
 
     fn step(&mut self, now: Time, input: Input<Message, Self::Snapshot>, effects: &mut Effects) {
         match input {

@@ -3,7 +3,6 @@
 
 pub mod capacity;
 pub mod detector;
-pub(crate) mod enrolment;
 #[doc(hidden)]
 pub mod forming;
 pub mod generation;

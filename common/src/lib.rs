@@ -58,16 +58,10 @@
 //! - Everything has a limit. The size limits that depend on one another are in
 //!   [`distdb_protocol::sizes`].
 
-pub mod backup;
 pub mod broadcast;
 pub mod causal;
-pub mod check;
 pub mod cluster;
 pub mod config;
-mod hash_tree;
-pub mod history;
-mod key_map;
-pub mod kv;
 pub mod node;
 pub mod observe;
 pub mod peer;
@@ -76,6 +70,6 @@ pub mod raft;
 pub mod raft_mode;
 pub mod storage;
 #[cfg(test)]
+#[path = "../store/src/test_sampling.rs"]
 mod test_sampling;
-#[cfg(test)]
-mod work_counter;
+pub mod watch;

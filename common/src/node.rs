@@ -53,16 +53,15 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Header;
 use distdb_protocol::term::EntryId;
 use distdb_protocol::time::Time;
+use distdb_store::broadcast::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::broadcast::store::Store;
 use crate::broadcast::{self, BroadcastReplica};
 use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
 use crate::config::{Config, Policy};
-use crate::kv::watch::Watches;
 use crate::node::access_control::OpenReadAccessTracker;
 use crate::node::probing::PeerProbeDriver;
 use crate::node::syncing::DiskSyncState;
@@ -73,6 +72,7 @@ use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
 use crate::storage::{Capacity, FreeSpace};
+use crate::watch::Watches;
 
 /// The upper limit of the Lamport clock. JSON readers can't represent larger numbers exactly.
 const CLOCK_MAX: u64 = 1 << 53;
@@ -115,7 +115,7 @@ pub enum Record {
 #[derive(Debug, Clone)]
 pub enum Snapshot {
     Raft(Box<raft_mode::snapshot::Snapshot>),
-    Causal(Box<causal::snapshot::Snapshot>),
+    Causal(Box<distdb_store::causal::Snapshot>),
 }
 
 impl Snapshot {
@@ -169,7 +169,7 @@ pub struct Found {
     pub records: Vec<raft::record::Record>,
     /// The newest snapshot of causal mode. `causal_records` has the log records after that
     /// snapshot, and possibly some from before it.
-    pub causal_snapshot: Option<causal::snapshot::Snapshot>,
+    pub causal_snapshot: Option<distdb_store::causal::Snapshot>,
     pub causal_records: Vec<causal::record::Record>,
     /// The keys in broadcast mode. Empty unless the node has just been restored from a backup.
     pub broadcast: Store,

@@ -55,7 +55,6 @@ pub use failures::{awaits, has_keys};
 pub(crate) use log_replay::RaftModeLogReplay;
 pub(crate) use partial_reply::{RaftReplyPart, RaftReplyPartContent};
 pub(crate) use refused_commands::refused;
-pub(crate) use state_reads::compacted;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -67,16 +66,15 @@ use distdb_protocol::modes::change::ModeChange;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::{Time, Timers};
+use distdb_store::kv::agents::AgentEnrolRequest;
+use distdb_store::kv::command::{Command, Origin};
+use distdb_store::kv::journal::Journal;
+use distdb_store::kv::state::{Applied, State};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::cluster::joining::Refusal;
 use crate::config::{Config, Policy};
-use crate::kv::agents::AgentEnrolRequest;
-use crate::kv::command::{Command, Origin};
-use crate::kv::journal::Journal;
-use crate::kv::state::{Applied, State};
-use crate::kv::watch::Watches;
 use crate::observe::Event;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
@@ -88,6 +86,7 @@ use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::raft_mode::snapshot::Snapshot;
+use crate::watch::Watches;
 
 type Effects = protocol::Effects<RaftMode>;
 

@@ -24,10 +24,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use common::kv::agents::ABSENCE_MS_MAX;
 use distdb_protocol::time::millis;
 use distdb_service::probes;
 use distdb_service::server::ShutdownSignals;
+use distdb_store::kv::agents::ABSENCE_MS_MAX;
 use tokio::sync::watch;
 
 use crate::agent::clients::AgentClientListener;

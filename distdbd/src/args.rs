@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, ValueEnum};
 use common::config::{Keeping, Policy, Profile, Seating, VotingSettings};
-use common::kv::revision_jump::REVISION_ABOVE_MAX;
 use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
@@ -27,6 +26,7 @@ use distdb_protocol::ops::placement::read_zone;
 use distdb_protocol::sizes::SEGMENT_BYTES_MIN;
 use distdb_protocol::time::millis;
 use distdb_service::logging::LogFormat;
+use distdb_store::kv::revision_jump::REVISION_ABOVE_MAX;
 
 /// The commonly used flags, which the short help (`-h`) shows.
 const SHORT_HELP_FLAGS: [&str; 7] =

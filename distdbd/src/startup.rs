@@ -15,13 +15,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use common::config::{Config, Keeping, Profile};
-use common::kv::revision_jump::{RESTORE_PAUSE, wait_for_gap};
 use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::storage::Disk;
 use distdb_protocol::identity::ClusterId;
 use distdb_protocol::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use distdb_protocol::time::micros;
+use distdb_store::kv::revision_jump::{RESTORE_PAUSE, wait_for_gap};
 use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};
 
 use crate::args::{DaemonArgs, FsyncMode};
@@ -45,7 +45,7 @@ const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so
     fencing tokens may be lower than after an earlier restore or recovery, or higher than after \
     the next one; check the clock, and reset any resource that checks tokens";
 
-/// Returns the Unix time in microseconds, from which [`common::kv::revision_jump`] derives
+/// Returns the Unix time in microseconds, from which [`distdb_store::kv::revision_jump`] derives
 /// revisions.
 fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)

@@ -7,7 +7,7 @@
 //! and their checkers, and explains the numbered pitfalls that the files cite.
 //!
 //! [`Checks`] runs the checkers of broadcast mode, and [`convergence`] checks a cluster that has
-//! become idle. The two checkers in [`common::check`] see only the answers that clients got.
+//! become idle. The two checkers in [`distdb_store::check`] see only the answers that clients got.
 
 mod answers;
 pub mod causal;
@@ -30,14 +30,14 @@ mod watches;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use common::broadcast::store::Entry;
-use common::check::Violation;
 use common::node::Node;
 use common::observe::Event;
 use common::protocol::Outbox;
 use distdb_protocol::clock::version::Version;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
+use distdb_store::broadcast::Entry;
+use distdb_store::check::Violation;
 
 /// One commit of one node, as the checkers see it: a batch of inputs and their results.
 #[derive(Debug)]

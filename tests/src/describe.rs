@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use common::broadcast::message::{self, Heartbeat, SyncChunk};
-use common::broadcast::store::{Entry, Write};
 use common::cluster::joining::Reception;
 use common::cluster::probing::{Probe, Rumor};
 use common::node::{Message, Snapshot};
@@ -22,6 +21,7 @@ use distdb_protocol::ops::reply::{Get, List, Reply};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::watching::WatchLine;
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::{Entry, Write};
 
 /// Values are cut to this for people; a seed tells the rest.
 const VALUE_BYTES_SHOWN: usize = 12;

@@ -11,9 +11,10 @@
 //!   [`soak`] combines all faults in a long run; [`etcd`] compares distdb with a real etcd.
 //!
 //! Running nodes and checking them are separate jobs. In simulations and scripts, [`check`]
-//! verifies the inputs and outputs of the nodes. [`common::check`] verifies a [`common::history`]
-//! of client answers, so it also works for real clusters. Simulations and scripts drive a [`host`]:
-//! a node with its simulated [`disk`]. [`describe`] formats what happened as text.
+//! verifies the inputs and outputs of the nodes. [`distdb_store::check`] verifies a
+//! [`distdb_store::history`] of client answers, so it also works for real clusters. Simulations and
+//! scripts drive a [`host`]: a node with its simulated [`disk`]. [`describe`] formats what happened
+//! as text.
 
 pub mod bounds;
 pub mod check;

@@ -12,14 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::kv::command::{Command, Origin, Proposal, Tag};
-use common::kv::history::Author;
-use common::kv::lock::Claim;
-use common::kv::lock::GrantEvent;
-use common::kv::once::ONCE_MS;
-use common::kv::outcome::{Outcome, Refused};
-use common::kv::state::Applied;
-use common::kv::store::{Head, Item};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, ModeTable};
@@ -27,6 +19,13 @@ use distdb_protocol::ops::locks::Sharing;
 use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::term::Stamp;
+use distdb_store::kv::command::{Command, Origin, Proposal, Tag};
+use distdb_store::kv::history::Author;
+use distdb_store::kv::lock::{Claim, GrantEvent};
+use distdb_store::kv::once::ONCE_MS;
+use distdb_store::kv::outcome::{Outcome, Refused};
+use distdb_store::kv::state::Applied;
+use distdb_store::kv::store::{Head, Item};
 
 /// What there is at a revision.
 type Keys = BTreeMap<Key, Item>;

@@ -72,15 +72,14 @@ mod txn_and_lease_requests;
 mod watch_clients;
 mod world;
 
-use common::check::Violation;
-
-use crate::trace::Line;
+use distdb_store::check::Violation;
 use lab::Lab;
 use profile::Profile;
-
 use recorder::Recording;
 use statistics::Statistics;
 use world::World;
+
+use crate::trace::Line;
 
 /// The result of simulating one seed.
 #[derive(Debug)]

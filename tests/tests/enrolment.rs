@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::config::Seating;
-use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret, AgentVerdict, Agents};
 use common::node::Input;
 use distdb_protocol::identity::{InvitationId, NodeName, PublicKey};
 use distdb_protocol::invitation::Verifier;
@@ -20,6 +19,7 @@ use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::Stamp;
+use distdb_store::kv::agents::{AgentEnrolRequest, AgentSharedSecret, AgentVerdict, Agents};
 use tests::host::key_of;
 
 use crate::in_memory::Fleet;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::check::linearizability::{self, STEPS_MAX, Verdict};
-use common::check::revisions;
-use common::history::{History, Outcome};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::condition::Condition;
+use distdb_store::check::linearizability::{self, STEPS_MAX, Verdict};
+use distdb_store::check::revisions;
+use distdb_store::history::{History, Outcome};
 use tests::cluster::slowness::scaled;
 use tests::cluster::workload::Workload;
 use tests::cluster::{LocalCluster, eventually};

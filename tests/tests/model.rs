@@ -3,11 +3,6 @@
 mod ranges;
 
 use bytes::Bytes;
-use common::kv::command::{Command, Origin, Tag};
-use common::kv::history::Event;
-use common::kv::lock::Claim;
-use common::kv::state::State;
-use common::kv::state::part::Assembly;
 use distdb_protocol::access::Actor;
 use distdb_protocol::identity::{LeaseId, NodeId};
 use distdb_protocol::key::Key;
@@ -20,6 +15,11 @@ use distdb_protocol::ops::request::{OnceId, Request};
 use distdb_protocol::ops::txn::Txn;
 use distdb_protocol::term::Stamp;
 use distdb_protocol::value::Value;
+use distdb_store::kv::command::{Command, Origin, Tag};
+use distdb_store::kv::history::Event;
+use distdb_store::kv::lock::Claim;
+use distdb_store::kv::state::State;
+use distdb_store::kv::state::part::Assembly;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};

@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::process::Command;
 
-use common::backup::builder::{Builder, Source};
-use common::kv::revision_jump::{revision_after, wait_for_gap};
 use distdb_protocol::identity::ClusterId;
 use distdb_protocol::modes::Mode;
+use distdb_store::backup::builder::{Builder, Source};
+use distdb_store::kv::revision_jump::{revision_after, wait_for_gap};
 use tests::cluster::daemon::program;
 
 const GAP: u64 = 1 << 32;

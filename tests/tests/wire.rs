@@ -8,11 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::broadcast::doubt::Doubt;
 use common::broadcast::message::{
-    self, ComparisonReport, CopyHashes, Heard, Heartbeat, RepairChunk, RepairChunkId,
-    RepairContent, RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
+    self, ComparisonReport, Heard, Heartbeat, RepairChunk, RepairChunkId, RepairContent,
+    RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
 };
-use common::broadcast::store::{Entry, Write};
-use common::causal::tree::Bucket;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
@@ -24,6 +22,8 @@ use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::sizes::FRAME_BYTES_MAX;
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::{CopyHashes, Entry, Write};
+use distdb_store::hash_tree::Bucket;
 use proptest::prelude::*;
 
 /// The message's frame is these bytes, and these bytes are its frame.

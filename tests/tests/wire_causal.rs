@@ -3,20 +3,20 @@
 
 use std::sync::Arc;
 
-use common::causal::hybrid::Timestamp;
 use common::causal::message::{Ack, Beat, Message, SyncChunk};
-use common::causal::patch::{Cursor, Patch};
 use common::causal::record::{Record, Step};
-use common::causal::tree::{Bucket, BucketSet};
-use common::causal::version::Version;
-use common::causal::write::{Tagged, Write};
-use common::kv::command::Tag;
-use common::kv::outcome::Outcome;
 use common::node::Message as NodeMessage;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::value::Value;
+use distdb_store::causal::hybrid::Timestamp;
+use distdb_store::causal::patch::{Cursor, Patch};
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::{Tagged, Write};
+use distdb_store::hash_tree::{Bucket, BucketSet};
+use distdb_store::kv::command::Tag;
+use distdb_store::kv::outcome::Outcome;
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     let bytes = postcard::to_stdvec(value).expect("no unsized part");

@@ -2,12 +2,6 @@
 //! these bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
-use common::kv::accounts::Row;
-use common::kv::agents::{self, AgentEnrolRequest, AgentSharedSecret};
-use common::kv::command::{Command, Origin, Proposal, Tag};
-use common::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
-use common::kv::state::part::Part;
-use common::kv::store::{Head, Item};
 use common::raft::log::{Entry, Payload};
 use distdb_protocol::access::Actor;
 use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, PublicKey};
@@ -24,6 +18,12 @@ use distdb_protocol::ops::request::{Call, OnceId, Request};
 use distdb_protocol::ops::txn::Txn;
 use distdb_protocol::term::{Stamp, Term};
 use distdb_protocol::value::Value;
+use distdb_store::kv::accounts::Row;
+use distdb_store::kv::agents::{self, AgentEnrolRequest, AgentSharedSecret};
+use distdb_store::kv::command::{Command, Origin, Proposal, Tag};
+use distdb_store::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use distdb_store::kv::state::part::Part;
+use distdb_store::kv::store::{Head, Item};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     hex_of(&postcard::to_stdvec(value).expect("no unsized part"))

@@ -5,8 +5,6 @@ use bytes::Bytes;
 use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo};
 use common::cluster::joining::Refusal;
 use common::config::{Profile, VotingSettings};
-use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
-use common::kv::outcome::{Outcome, Refused};
 use common::node::Message as NodeMessage;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
@@ -24,6 +22,8 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::placement::{PreferredZone, Pruned};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::term::{Ballot, EntryId, Index, Match, Stamp, Term};
+use distdb_store::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
+use distdb_store::kv::outcome::{Outcome, Refused};
 use serde_json::{from_value, json};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {

@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The limit for terms and indexes in messages. No cluster gets this far, so higher numbers come
+/// only from faulty peers (R25).
+pub const NUMBER_MAX: u64 = 1 << 53;
+
 /// A Raft term, which acts as a logical clock (Raft §5.1). Term 0 precedes the first election.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

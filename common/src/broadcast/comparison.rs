@@ -31,11 +31,11 @@ use std::collections::BTreeSet;
 
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::time::Time;
+use distdb_store::broadcast::{CopyHashes, Store, Write};
 
 use crate::broadcast::invariants::require;
-use crate::broadcast::message::{ComparisonReport, CopyHashes, RoundOutcome};
+use crate::broadcast::message::{ComparisonReport, RoundOutcome};
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
-use crate::broadcast::store::{Store, Write};
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
 use crate::observe::BroadcastEvent;
 

@@ -11,9 +11,9 @@ pub use crate::broadcast::repair::message::{
 use distdb_protocol::clock::version::CLOCK_PEER_MAX;
 use distdb_protocol::identity::{Incarnation, NodeId};
 use distdb_protocol::key::Key;
+use distdb_store::broadcast::{CopyHashes, Write};
 
 use crate::broadcast::doubt::Doubt;
-use crate::broadcast::store::Write;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::Members;
 
@@ -107,13 +107,6 @@ pub struct ComparisonReport {
     /// The sender's result of its last finished round of comparing keys; `None` if it abandoned
     /// that round.
     pub outcome: Option<RoundOutcome>,
-}
-
-/// The hash of a node's copy of the keys, in two parts: the live keys and the tombstones.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyHashes {
-    pub values: u64,
-    pub tombstones: u64,
 }
 
 /// One node's result of a round in which the members compare their copies.

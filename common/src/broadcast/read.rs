@@ -6,11 +6,11 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::keys::Range;
 use distdb_protocol::ops::reply::{Get, Item, List, Reply};
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::Entry;
+use distdb_store::kv::page::{Row, page};
 
 use crate::broadcast::BroadcastReplica;
-use crate::broadcast::store::Entry;
-use crate::kv::page::{Row, page};
-use crate::kv::watch::newest::Holder;
+use crate::watch::newest::Holder;
 
 impl BroadcastReplica {
     pub(super) fn get(&self, key: &Key) -> Result<Reply, Failure> {

@@ -29,9 +29,9 @@
 use std::collections::BTreeSet;
 
 use distdb_protocol::time::{Time, micros};
+use distdb_store::kv::revision_jump::clock_reading;
 
 use crate::broadcast::{BroadcastReplica, Effects};
-use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
 
 /// The most tombstones that a restarted node writes when clients delete keys that it does not have.

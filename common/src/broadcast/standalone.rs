@@ -13,17 +13,17 @@ use distdb_protocol::ops::reply::{Header, List};
 use distdb_protocol::ops::status::{Check, Members, Status};
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::Store;
 
 use crate::broadcast::message::Message;
-use crate::broadcast::store::Store;
 use crate::broadcast::{BroadcastReplica, Effects, ReplicaWithMembership};
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{Membership, Record};
 use crate::config::Config;
-use crate::kv::watch::newest::Holder;
 use crate::protocol::{Input, Protocol};
+use crate::watch::newest::Holder;
 
 /// A node in broadcast mode that runs by itself: a copy of the keys, and the list of members.
 #[derive(Debug)]
@@ -260,11 +260,11 @@ mod tests {
     use distdb_protocol::identity::Incarnation;
     use distdb_protocol::ops::keys::Selection;
     use distdb_protocol::ops::request::{Call, Request};
+    use distdb_store::broadcast::{Entry, Write};
     use proptest::prelude::*;
 
     use super::*;
     use crate::broadcast::peer_links::BroadcastPeer;
-    use crate::broadcast::store::{Entry, Write};
     use crate::config::Keeping;
     use crate::protocol::RequestId;
     use crate::storage::Save;

@@ -9,11 +9,11 @@ use std::time::Duration;
 use distdb_protocol::identity::{Incarnation, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::time::Time;
+use distdb_store::broadcast::Write;
 
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, RepairChunkId, RepairMessage, SyncChunk};
 use crate::broadcast::repair::{DifferenceSearch, RepairProgress};
-use crate::broadcast::store::Write;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects, FOUND_PATIENCE};
 use crate::observe::{BroadcastEvent, Event, Readiness};
 use crate::protocol::RequestId;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use distdb_store::broadcast::{Entry, Write};
 
 use crate::broadcast::message::{Heard, Message, SyncChunk};
-use crate::broadcast::store::{Entry, Write};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::observe::{BroadcastEvent, Event};
 

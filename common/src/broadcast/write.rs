@@ -9,9 +9,9 @@ use distdb_protocol::ops::reply::{Reply, Written};
 use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::{Entry, Merged, Write};
 
 use crate::broadcast::message::Message;
-use crate::broadcast::store::{Entry, Merged, Write};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::observe::{BroadcastEvent, Event};
 use crate::protocol::Change;

@@ -2,8 +2,9 @@
 //!
 //! The others compare nodes or inspect outgoing messages, so the simulator's checkers have them.
 
+use distdb_store::check::Violation;
+
 use crate::causal::Causal;
-use crate::check::Violation;
 use crate::protocol::held_effects::AwaitedSyncGroup;
 
 impl Causal {

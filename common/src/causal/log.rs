@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
-
-use crate::causal::write::Write;
+use distdb_store::causal::write::Write;
 
 /// The recent writes of each node, kept for resending until all members have them or this log is
 /// full. This is not the WAL.

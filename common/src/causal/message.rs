@@ -5,12 +5,11 @@ use std::sync::Arc;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
+use distdb_store::causal::patch::Cursor;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::{LAMPORT_MAX, Write};
+use distdb_store::hash_tree::BucketSet;
 use serde::{Deserialize, Serialize};
-
-use crate::causal::patch::Cursor;
-use crate::causal::tree::BucketSet;
-use crate::causal::version::Version;
-use crate::causal::write::{LAMPORT_MAX, Write};
 
 /// A message of causal mode from one node to another.
 ///

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::sizes::DOT_BYTES;
+use distdb_store::causal::patch::Patch;
+use distdb_store::causal::write::Write;
 use serde::{Deserialize, Serialize};
-
-use crate::causal::patch::Patch;
-use crate::causal::write::Write;
 
 /// A WAL record of causal mode: all changes of one commit, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
-//! Snapshots of causal mode, which replace the beginning of the write-ahead log (WAL). A snapshot
-//! holds the keys, the clocks, and the recent writes that members may still need.
+//! The file format of the snapshots of causal mode, which replace the beginning of the write-ahead
+//! log (WAL). A snapshot holds the keys, the clocks, and the recent writes that members may still
+//! need.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -7,35 +8,15 @@ use std::sync::Arc;
 use distdb_protocol::clock::{NODES_MAX, VectorClock};
 use distdb_protocol::key::Key;
 use distdb_protocol::sizes::{DOT_BYTES, ITEM_BYTES_MAX};
+use distdb_store::causal::Snapshot;
+use distdb_store::causal::hybrid::Timestamp;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::{WRITE_BYTES_MAX, Write};
+use distdb_store::kv::session::{self, Sessions};
 use serde::{Deserialize, Serialize};
 
-use crate::causal::hybrid::Timestamp;
-use crate::causal::store::Store;
-use crate::causal::version::Version;
-use crate::causal::write::{WRITE_BYTES_MAX, Write};
-use crate::kv::session::{self, Sessions};
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
-
-/// A node's persistent causal state at one WAL position. It is never sent to peers, which get
-/// single writes or a state transfer instead.
-#[derive(Debug, Clone, Default)]
-pub struct Snapshot {
-    /// The WAL position of the last change that the snapshot includes.
-    pub position: u64,
-    /// The writes that the node has seen.
-    pub clock: VectorClock,
-    /// The node's Lamport clock.
-    pub lamport: u64,
-    /// The latest timestamp of the node's hybrid clock.
-    pub time: Timestamp,
-    /// Whether the node has a complete state, and so serves clients.
-    pub ready: bool,
-    /// The recent writes that some members may still lack, with each writer's writes in order.
-    pub log: Vec<Arc<Write>>,
-    /// The outcomes of executed requests that carry an id, by which retries are recognised.
-    pub sessions: Sessions,
-    pub store: Store,
-}
 
 /// The header of a snapshot file. Its counts and its hash are used to verify the rest of the file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -154,10 +135,10 @@ pub(crate) mod tests {
     use distdb_protocol::clock::Dot;
     use distdb_protocol::identity::NodeId;
     use distdb_protocol::value::Value;
+    use distdb_store::kv::command::Tag;
+    use distdb_store::kv::outcome::Outcome;
 
     use super::*;
-    use crate::kv::command::Tag;
-    use crate::kv::outcome::Outcome;
 
     /// A write of node `node`.
     pub(crate) fn write(node: u64, counter: u64, key: &str, value: Vec<u8>) -> Write {

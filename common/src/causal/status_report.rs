@@ -5,10 +5,10 @@ use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::status::{CausalStatus, Suspicion};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::causal::store::Store;
 
 use crate::causal::Causal;
 use crate::causal::replication::peer::CausalPeer;
-use crate::causal::store::Store;
 use crate::cluster::detector::Detector;
 
 impl Causal {

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::identity::{ClusterId, Incarnation};
 use distdb_protocol::key::Key;
@@ -27,6 +28,9 @@ use distdb_protocol::ops::keys::{
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request, RequestTag};
 use distdb_protocol::value::Value;
+use distdb_store::causal::Snapshot;
+use distdb_store::causal::hybrid::Timestamp;
+use distdb_store::causal::write::Write;
 
 use super::*;
 use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
@@ -191,7 +195,7 @@ impl CausalTestCluster {
         &self.nodes[&node]
     }
 
-    fn step(&mut self, node: u64, input: Input<Message, Box<snapshot::Snapshot>>) {
+    fn step(&mut self, node: u64, input: Input<Message, Box<Snapshot>>) {
         let effects = self.run(node, input);
         let disk = self.disks.get_mut(&node).expect("each has one");
         let outbox = effects.commit(disk).expect("in memory");
@@ -208,7 +212,7 @@ impl CausalTestCluster {
     }
 
     /// A step without its commit.
-    fn run(&mut self, node: u64, input: Input<Message, Box<snapshot::Snapshot>>) -> Effects {
+    fn run(&mut self, node: u64, input: Input<Message, Box<Snapshot>>) -> Effects {
         let skew = self.skews.get(&node).copied().unwrap_or(0);
         let wall = WALL_MS + skew + u64::try_from(self.now.0.as_millis()).expect("short");
         let causal = self.nodes.get_mut(&node).expect("it is up");
@@ -326,5 +330,22 @@ fn hello(peer: u64) -> Hello {
         purpose: Purpose::Messages,
         heartbeat: Duration::from_millis(100),
         clock: 0,
+    }
+}
+
+/// A write of the key `k` that depends on no other.
+pub(super) fn write(dot: Dot) -> Write {
+    Write {
+        dot,
+        past: Vec::new(),
+        lamport: 1,
+        time: Timestamp::of_ms(1),
+        key: Key::try_from("k").expect("a key"),
+        replaces: Vec::new(),
+        value: Some(Value::default()),
+        created: 1,
+        writes: 1,
+        request: None,
+        actor: None,
     }
 }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::key::Key;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::Write;
 
 use crate::causal::record::Step;
-use crate::causal::store::Store;
-use crate::causal::version::Version;
-use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
 use crate::protocol::held_effects::AwaitedSyncGroup;

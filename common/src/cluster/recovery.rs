@@ -52,7 +52,7 @@ impl FromStr for LogSummary {
     fn from_str(text: &str) -> Result<Self, LogSummaryError> {
         let summary = || {
             let [name, term, index, cluster] =
-                crate::text::unquoted(text).split(':').collect::<Vec<_>>().try_into().ok()?;
+                text.split(':').collect::<Vec<_>>().try_into().ok()?;
             let last =
                 EntryId { term: Term(term.parse().ok()?), index: Index(index.parse().ok()?) };
             let cluster = ClusterId(u64::from_str_radix(cluster, 16).ok()?);

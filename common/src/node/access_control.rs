@@ -18,8 +18,8 @@ use distdb_protocol::ops::reply::{Lease, Reply};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::watching::{Events, WatchEvent, WatchLine};
 use distdb_protocol::time::Time;
+use distdb_store::kv::outcome::{Distrust, Refused};
 
-use crate::kv::outcome::{Distrust, Refused};
 use crate::node::{HostFacts, Node};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
 use crate::raft_mode::{RaftMode, refused};

@@ -7,8 +7,8 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::cluster::Fact;
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::agents::{AgentEnrolRequest, Agents};
 
-use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::node::{HostFacts, Node};
 use crate::protocol::Effects;
 

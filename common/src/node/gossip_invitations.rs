@@ -9,11 +9,11 @@ use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::trust::{Invite, OpenInvitations, Withdraw, Withdrawn};
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::outcome::{Distrust, Refused};
+use distdb_store::kv::secrets;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
-use crate::kv::outcome::{Distrust, Refused};
-use crate::kv::secrets;
 use crate::node::Node;
 use crate::protocol::{Effects, ReplyFacts};
 use crate::raft_mode::refused;

@@ -6,8 +6,8 @@ use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Range, at_most};
 use distdb_protocol::ops::reply::{Header, Item, List, Reply, Served};
+use distdb_store::kv::page::{LIST_BYTES_MAX, line_bytes};
 
-use crate::kv::page::{LIST_BYTES_MAX, line_bytes};
 use crate::node::Node;
 use crate::protocol::Answer;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::invitation::{Invitation, Ticket, Verifier};
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::Command;
 
 use crate::cluster::forming::{SECRETS_VERSION, Step};
 use crate::cluster::joining::Refusal;
-use crate::kv::command::Command;
 use crate::node::Node;
 use crate::protocol::Effects;
 

@@ -11,12 +11,12 @@ use distdb_protocol::time::Time;
 use crate::broadcast::{self, Broadcast, ReplicaWithMembership};
 use crate::causal::{self, Causal};
 use crate::cluster::membership::Membership;
-use crate::kv::watch::newest::Holder;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft;
 use crate::raft_mode::{self, RaftMode};
+use crate::watch::newest::Holder;
 
 impl Node {
     pub(super) fn on_message(
@@ -180,7 +180,7 @@ impl Node {
     pub(super) fn step_causal(
         &mut self,
         now: Time,
-        input: Input<causal::message::Message, Box<causal::snapshot::Snapshot>>,
+        input: Input<causal::message::Message, Box<distdb_store::causal::Snapshot>>,
         effects: &mut Effects<Self>,
     ) {
         self.with_causal(effects, |causal, inner| causal.step(now, input, inner));

@@ -16,14 +16,14 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::{Header, Reply, Waited};
 use distdb_protocol::ops::status::PeerState;
 use distdb_protocol::time::Time;
+use distdb_store::kv::state::State;
 
 use crate::causal::Causal;
-use crate::kv::state::State;
-use crate::kv::watch::is_jump;
 use crate::node::Node;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::RaftMode;
+use crate::watch::is_jump;
 
 /// The waiting clients and their conditions.
 #[derive(Debug, Default)]

@@ -9,12 +9,13 @@ use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKinds, WatchBegun};
 use distdb_protocol::ops::{Id, admin};
 use distdb_protocol::time::Time;
+use distdb_store::kv::history::compacted;
 
-use crate::kv::watch::Watch;
 use crate::node::Node;
 use crate::protocol::held_effects::{AwaitedSyncGroup, DurabilityRequirement};
 use crate::protocol::{Answer, Effects, RequestId};
-use crate::raft_mode::{compacted, refused};
+use crate::raft_mode::refused;
+use crate::watch::Watch;
 
 impl Node {
     /// Starts a watch. In raft mode, it may start from a future revision, or from any that is still

@@ -4,8 +4,8 @@ use distdb_protocol::identity::{NodeId, PublicKey};
 use distdb_protocol::invitation::Ticket;
 use distdb_protocol::ops::backup::LastBackup;
 use distdb_protocol::ops::request::Call;
+use distdb_store::kv::agents::AgentEnrolRequest;
 
-use crate::cluster::enrolment::AgentEnrolRequest;
 use crate::cluster::forming::Step;
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;

@@ -6,16 +6,12 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::placement::read_zone;
 use distdb_protocol::ops::status::MemberProgress;
 use distdb_protocol::sizes::ENTRY_BYTES_MAX;
-use distdb_protocol::term::{Ballot, EntryId, Index, Match, Term};
+use distdb_protocol::term::{Ballot, EntryId, Index, Match, NUMBER_MAX, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Profile, VotingSettings};
 use crate::raft::log::Entry;
 use crate::storage::FreeSpace;
-
-/// The limit for terms and indexes in messages. No cluster gets this far, so higher numbers come
-/// only from faulty peers (R25).
-pub const NUMBER_MAX: u64 = 1 << 53;
 
 /// The most members that a message may list. No cluster has that many.
 const LISTED_MAX: usize = 1_024;

@@ -7,10 +7,10 @@
 //! arrived.
 
 use distdb_protocol::identity::NodeId;
-use distdb_protocol::term::{Index, Match, Term};
+use distdb_protocol::term::{Index, Match, NUMBER_MAX, Term};
 use distdb_protocol::time::Time;
 
-use crate::raft::message::{Appended, Message, NUMBER_MAX};
+use crate::raft::message::{Appended, Message};
 use crate::raft::{Effects, Raft, RaftRole};
 
 /// A special match index with which a follower tells the leader: "I am alive, but still receiving a

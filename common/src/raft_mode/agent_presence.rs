@@ -28,8 +28,8 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::agents::{AgentCounts, AgentPage};
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::agents::{AgentEnrolRequest, Agents};
 
-use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::raft::Raft;
 
 /// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.

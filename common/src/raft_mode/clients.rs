@@ -35,10 +35,10 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::reply::{Reply, Served, Unlocked};
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::Time;
+use distdb_store::kv::lock::GrantEvent;
+use distdb_store::kv::outcome::{Outcome, Refused};
+use distdb_store::kv::session;
 
-use crate::kv::lock::GrantEvent;
-use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::session;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
 use crate::raft_mode::clients::forwarding::ForwardedRequests;

@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use distdb_protocol::time::Time;
+use distdb_store::kv::state::State;
 
-use crate::kv::state::State;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
 
 /// After a compaction, running watches and lists can still read the removed history from a copy in

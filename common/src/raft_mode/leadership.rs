@@ -22,10 +22,10 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::{Command, Origin};
+use distdb_store::kv::outcome::Outcome;
 
 use crate::cluster::joining::Refusal;
-use crate::kv::command::{Command, Origin};
-use crate::kv::outcome::Outcome;
 use crate::observe::Event;
 use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;

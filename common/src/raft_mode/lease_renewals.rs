@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::lease::Leases;
 
-use crate::kv::lease::Leases;
 use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
 

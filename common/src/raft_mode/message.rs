@@ -10,15 +10,14 @@ use distdb_protocol::ops::cluster::{MemberChanged, Settings};
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::placement::{PreferredZone, Pruned};
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::term::{Index, Term};
+use distdb_protocol::term::{Index, NUMBER_MAX, Term};
+use distdb_store::kv::agents::AgentEnrolRequest;
+use distdb_store::kv::outcome::Outcome;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::is_address;
 use crate::cluster::joining::Refusal;
-use crate::kv::agents::AgentEnrolRequest;
-use crate::kv::outcome::Outcome;
 use crate::raft;
-use crate::raft::message::NUMBER_MAX;
 
 /// The maximum length of the reason in a `JoinRefused` message.
 const REASON_BYTES_MAX: usize = 1_024;
@@ -126,7 +125,7 @@ pub struct Newcomer {
 /// A request that a node forwards, because only the leader can execute it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Append this encoded [`crate::kv::command::Proposal`] to the log.
+    /// Append this encoded [`distdb_store::kv::command::Proposal`] to the log.
     Propose(Bytes),
     /// Report the commit index, as the read index of a linearizable read (Raft thesis §6.4).
     Read,

@@ -9,9 +9,9 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::locks::Leader;
 use distdb_protocol::ops::reply::{Lease, Reply};
 use distdb_protocol::ops::request::Request;
+use distdb_store::kv::page::PAGE_ITEMS_MAX;
+use distdb_store::kv::state::State;
 
-use crate::kv::page::PAGE_ITEMS_MAX;
-use crate::kv::state::State;
 use crate::raft_mode::failures::{awaits, has_keys};
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;

@@ -12,8 +12,8 @@ use distdb_protocol::ops::reply::{Header, Reply};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::Time;
+use distdb_store::kv::state::{CachedSortedScan, State};
 
-use crate::kv::state::{CachedSortedScan, State};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 use crate::raft_mode::Effects;

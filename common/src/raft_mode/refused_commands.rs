@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
+use distdb_store::kv::command::Proposal;
+use distdb_store::kv::history::compacted;
+use distdb_store::kv::outcome::{Distrust, Refused};
+use distdb_store::kv::session::{forgotten, too_many_clients};
 
-use crate::kv::command::Proposal;
-use crate::kv::outcome::{Distrust, Refused};
-use crate::kv::session::{forgotten, too_many_clients};
-use crate::raft_mode::compacted;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 
 /// Builds the failure for a transaction that compared a value that is not a number, naming the keys

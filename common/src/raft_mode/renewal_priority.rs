@@ -4,8 +4,8 @@
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
+use distdb_store::kv::command::{Command, Proposal};
 
-use crate::kv::command::{Command, Proposal};
 use crate::raft_mode::replica::Replica;
 
 /// The size limit for a command to be recognized as a lease renewal; longer commands are not even

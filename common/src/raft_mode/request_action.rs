@@ -8,8 +8,8 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::{Call, Kind, Request};
 use distdb_protocol::sizes::ENTRY_BYTES_MAX;
+use distdb_store::kv::command::{Command, Origin, Tag};
 
-use crate::kv::command::{Command, Origin, Tag};
 use crate::raft::log::Entry;
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::query::StateQuery;

@@ -4,13 +4,12 @@
 use std::io::Read;
 
 use distdb_protocol::modes::Mode;
-use distdb_protocol::term::EntryId;
+use distdb_protocol::term::{EntryId, NUMBER_MAX};
+use distdb_store::kv::state::State;
+use distdb_store::kv::state::part::{self, Assembly};
 use serde::{Deserialize, Serialize};
 
-use crate::kv::state::State;
-use crate::kv::state::part::{self, Assembly};
 use crate::raft::configuration::Configuration;
-use crate::raft::message::NUMBER_MAX;
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 
 /// The replicated state and the membership after one log entry (Raft §7). Cloning it is cheap.
@@ -81,10 +80,10 @@ mod tests {
     use distdb_protocol::identity::NodeId;
     use distdb_protocol::key::Key;
     use distdb_protocol::term::Index;
+    use distdb_store::kv::state::part::Part;
+    use distdb_store::kv::store::Writing;
 
     use super::*;
-    use crate::kv::state::part::Part;
-    use crate::kv::store::Writing;
 
     /// R25: a snapshot's index must leave room for later entries.
     #[test]

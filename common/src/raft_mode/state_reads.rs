@@ -1,6 +1,5 @@
 //! Reads of the state: keys, their history, leases, locks and the tables of the cluster.
 
-use std::num::NonZeroU64;
 use std::ops::Bound;
 
 use distdb_protocol::access::Actor;
@@ -25,10 +24,11 @@ use distdb_protocol::sizes::{
     ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX,
 };
 use distdb_protocol::term::Stamp;
+use distdb_store::kv::history::compacted;
+use distdb_store::kv::page::{PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
+use distdb_store::kv::state::State;
+use distdb_store::kv::{lease, store};
 
-use crate::kv::page::{PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
-use crate::kv::state::State;
-use crate::kv::{lease, store};
 use crate::protocol::ReplyFacts;
 use crate::raft_mode::refused_commands::refused;
 
@@ -324,12 +324,4 @@ fn holder(state: &State, name: &Key) -> Holder {
 fn no_lease() -> Failure {
     let message = "no such lease; it may have expired or been revoked";
     Failure::new(ErrorCode::NotFound, message)
-}
-
-/// The failure for a read of a compacted revision. `floor` is the oldest revision that is kept.
-pub(crate) fn compacted(floor: u64) -> Failure {
-    let message = format!("history begins at revision {floor}; earlier revisions were compacted");
-    let hint = "read the current values, or use a later revision";
-    let failure = Failure::new(ErrorCode::Compacted, message).with_hint(hint);
-    Failure { floor: NonZeroU64::new(floor), ..failure }
 }

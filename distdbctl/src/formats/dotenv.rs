@@ -10,8 +10,8 @@ mod variables;
 
 use std::path::Path;
 
-use common::backup::format::MAGIC;
 use distdb_input::text::{self, CONVERT_HINT};
+use distdb_store::backup::format::MAGIC;
 
 use crate::formats::dotenv::value::DotenvValue;
 use crate::formats::dotenv::variables::DotenvVariables;

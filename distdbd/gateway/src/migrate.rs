@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use common::backup::Contents;
+use distdb_store::backup::Contents;
 use tempfile::NamedTempFile;
 
 use crate::client::EtcdCallError;
@@ -40,7 +40,8 @@ pub struct MigrateArgs {
     /// That user's password
     #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// The Unix user who will run the gateways. With access rules, only that user can use the leases
+    /// The Unix user who will run the gateways. With access rules, only that user can use the
+    /// leases
     #[arg(long, value_name = "USER", default_value = "distdb-etcd", value_parser = user_name)]
     lease_owner: String,
     /// The backup, for distdbd --restore; '-' is stdout

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
-use common::kv::agents::AgentSharedSecret;
 use common::peer::frame::Kind;
 use distdb_protocol::identity::{ClusterId, InvitationId, NodeName};
 use distdb_protocol::invitation::token::Token;
+use distdb_store::kv::agents::AgentSharedSecret;
 use serde::{Deserialize, Serialize};
 
 use crate::agent::tunnel::{AgentTunnel, TunnelSide};

@@ -20,9 +20,6 @@ use std::time::Duration;
 use common::cluster::hello::HelloError;
 use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
-use common::kv::agents::{
-    AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, AgentVerdict, Agents,
-};
 use common::node::Node;
 use common::peer::frame::Kind;
 use common::raft::Raft;
@@ -31,6 +28,9 @@ use distdb_protocol::invitation::Denial;
 use distdb_protocol::ops::cluster::Fact;
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::Time;
+use distdb_store::kv::agents::{
+    AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, AgentVerdict, Agents,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use common::cluster::members::Member;
-use common::kv::agents::AgentSharedSecret;
 use common::peer::frame;
+use distdb_store::kv::agents::AgentSharedSecret;
 use serde::{Deserialize, Serialize};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

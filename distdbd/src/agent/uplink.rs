@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use common::cluster::members::Member;
-use common::kv::agents::AgentSharedSecret;
+use distdb_store::kv::agents::AgentSharedSecret;
 use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};

@@ -2,9 +2,9 @@
 //! different times.
 
 use common::cluster::members::Member;
-use common::kv::agents::AgentSharedSecret;
 use common::peer::frame::{self, Kind};
 use distdb_protocol::identity::{Keys, NodeId, PublicKey};
+use distdb_store::kv::agents::AgentSharedSecret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

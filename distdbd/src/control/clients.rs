@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::kv::watch::newest::UNREAD_LINES_MAX;
 use common::protocol::{Answer, RequestId};
+use common::watch::newest::UNREAD_LINES_MAX;
 use distdb_protocol::access::User;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};

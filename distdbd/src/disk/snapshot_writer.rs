@@ -162,14 +162,14 @@ fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> Snapsho
 
 #[cfg(test)]
 mod tests {
-    use common::causal::hybrid::Timestamp;
-    use common::kv::state::State;
     use common::raft::configuration::Configuration;
-    use common::{causal, raft_mode};
+    use common::raft_mode;
     use distdb_protocol::clock::VectorClock;
     use distdb_protocol::identity::{ClusterId, NodeId};
     use distdb_protocol::modes::Mode;
     use distdb_protocol::term::{EntryId, Index, Term};
+    use distdb_store::causal::hybrid::Timestamp;
+    use distdb_store::kv::state::State;
 
     use super::*;
 
@@ -182,7 +182,7 @@ mod tests {
     }
 
     fn causal(position: u64) -> Snapshot {
-        Snapshot::Causal(Box::new(causal::snapshot::Snapshot {
+        Snapshot::Causal(Box::new(distdb_store::causal::Snapshot {
             position,
             clock: VectorClock::default(),
             lamport: 0,

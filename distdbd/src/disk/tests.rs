@@ -2,8 +2,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::thread;
 
 use common::broadcast;
-use common::kv::state::State;
-use common::kv::store::Writing;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
 use common::raft::configuration::Configuration;
@@ -16,6 +14,8 @@ use distdb_protocol::identity::{ClusterId, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_store::kv::state::State;
+use distdb_store::kv::store::Writing;
 
 use super::*;
 use crate::disk::snapshot_file::IncomingSnapshot;

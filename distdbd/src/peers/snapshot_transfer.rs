@@ -319,14 +319,14 @@ mod tests {
     use std::path::Path;
     use std::thread;
 
-    use common::kv::state::State;
-    use common::kv::store::Writing;
     use common::raft::configuration::Configuration;
     use common::raft_mode::snapshot::Snapshot;
     use distdb_protocol::identity::{ClusterId, NodeName};
     use distdb_protocol::key::Key;
     use distdb_protocol::modes::Mode;
     use distdb_protocol::term::{EntryId, Index, Term};
+    use distdb_store::kv::state::State;
+    use distdb_store::kv::store::Writing;
 
     use super::*;
     use crate::tls::tests::{key, pair};

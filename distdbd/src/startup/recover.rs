@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Parser};
-use common::backup::REVISION_GAP;
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::{Knowledge, Response, Survey};
-use common::kv::revision_jump::{clock_reading, revision_after};
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
 use common::raft_mode::snapshot::Snapshot;
+use distdb_input::text::unquoted;
 use distdb_protocol::modes::Mode;
+use distdb_store::backup::REVISION_GAP;
+use distdb_store::kv::revision_jump::{clock_reading, revision_after};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long, conflicts_with = "plan")]
     force: bool,
     /// The log summaries that --plan has printed on the other remaining machines
-    #[arg(value_name = "SUMMARY")]
+    #[arg(value_name = "SUMMARY", value_parser = |word: &str| unquoted(word).parse::<LogSummary>())]
     summaries: Vec<LogSummary>,
     #[command(flatten)]
     pub(crate) args: DaemonArgs,

@@ -5,10 +5,6 @@ use std::io::{self, BufReader};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use common::backup::directory::Chain;
-use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
-use common::kv::agents::SERVICE_HOLD;
-use common::kv::revision_jump::{clock_reading, index_from, revision_after};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::raft::configuration::Configuration;
@@ -17,6 +13,12 @@ use common::storage::{Owner, Save};
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::show_unix_ms;
+use distdb_store::backup::directory::Chain;
+use distdb_store::backup::{
+    Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor,
+};
+use distdb_store::kv::agents::SERVICE_HOLD;
+use distdb_store::kv::revision_jump::{clock_reading, index_from, revision_after};
 
 use crate::args::{DaemonArgs, FsyncMode, input_file};
 use crate::disk::integrity::old_format;
@@ -200,7 +202,7 @@ fn write_data_dir(
     let owner = Owner { cluster: successor(&contents, rand::random()), node: keyring.first_id() };
     let failed = |error| DaemonError::at_start(anyhow::Error::new(error).context("can't restore"));
     if contents.mode.has_log() {
-        let empty = common::kv::state::State::new(contents.mode);
+        let empty = distdb_store::kv::state::State::new(contents.mode);
         let mut state = std::mem::replace(&mut contents.state, empty);
         let unix_us = startup::unix_us_after_pause(reached);
         state.revision = revision_after(reached, REVISION_GAP, unix_us);

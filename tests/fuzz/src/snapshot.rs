@@ -41,7 +41,7 @@ pub fn run(bytes: &[u8]) {
             recover(Found { snapshot: Some(snapshot.clone()), ..Found::default() });
             receive(snapshot);
         }
-    } else if let Some(snapshot) = ended::<causal::snapshot::Snapshot>(&frames) {
+    } else if let Some(snapshot) = ended::<distdb_store::causal::Snapshot>(&frames) {
         // It never leaves its node: what it says is what the node knew.
         assert_eq!(snapshot.mark(), snapshot.position);
     }
@@ -54,7 +54,7 @@ fn raw(bytes: &[u8]) {
         let _ = kind.check_header(&mut &*bytes, owner);
     }
     let _ = read::<raft_mode::snapshot::Snapshot>(bytes);
-    let _ = read::<causal::snapshot::Snapshot>(bytes);
+    let _ = read::<distdb_store::causal::Snapshot>(bytes);
 }
 
 fn read<C: Content>(bytes: &[u8]) -> Result<C, SnapshotError> {

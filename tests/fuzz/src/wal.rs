@@ -10,9 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::causal::hybrid::Timestamp;
 use common::causal::record::Step;
-use common::causal::write::Write;
 use common::config::{Config, Keeping};
 use common::node::files::Storage;
 use common::node::{Found, Identity, Node, Record};
@@ -26,6 +24,8 @@ use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{EntryId, Index, Stamp, Term};
 use distdb_protocol::value::Value;
+use distdb_store::causal::hybrid::Timestamp;
+use distdb_store::causal::write::Write;
 
 use crate::source::Source;
 

@@ -16,12 +16,12 @@ mod views;
 use std::collections::BTreeMap;
 
 use answers::CausalAnswersCheck;
-use common::check::Violation;
 use common::node::{Node, Record};
 use common::observe::{CausalEvent, Event};
 use common::protocol::{Input, Outbox};
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
+use distdb_store::check::Violation;
 use ledger::WriteLedger;
 use origins::WriteOriginsCheck;
 use replicas::ReplicasCheck;

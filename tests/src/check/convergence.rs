@@ -5,8 +5,7 @@
 //! decides when to check it.
 
 use common::node::Node;
-
-use common::check::Violation;
+use distdb_store::check::Violation;
 
 /// Checks that all `nodes`, each given with its name, have the same entries in broadcast mode.
 ///

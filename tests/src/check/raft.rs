@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use answers::RaftAnsweredOnce;
 use clients::RecordedCall;
-use common::check::Violation;
 use common::node::{Node, Record};
 use common::protocol::Outbox;
 use common::raft_mode::RaftMode;
@@ -29,6 +28,7 @@ use distdb_protocol::identity::{LeaseId, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 use elections::ElectionsCheck;
 use ledger::CommittedLedger;
 use matching::LogMatchingCheck;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use common::broadcast::message;
-use common::broadcast::store::Write;
 use common::node::Message;
 use distdb_protocol::clock::version::Version;
+use distdb_store::broadcast::Write;
 
 use super::{Batch, Check};
 

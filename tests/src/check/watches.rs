@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use common::kv::watch::LIVE_BYTES_MAX;
 use common::observe::Event;
 use common::protocol::{Answer, Input, RequestId};
+use common::watch::LIVE_BYTES_MAX;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::admin::Watch;

@@ -4,12 +4,13 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
+use distdb_store::check::{linearizability, revisions};
+use distdb_store::history::History;
+
 use crate::cluster::slowness::scaled;
 use crate::cluster::workload::Workload;
 use crate::cluster::writer::{Progress, Writer, Written};
 use crate::cluster::{LocalCluster, SetOnDrop};
-use common::check::{linearizability, revisions};
-use common::history::History;
 
 /// Clients of the recorded workload, and the keys they share: few, so that they meet.
 const CLIENTS: usize = 4;

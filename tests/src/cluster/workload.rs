@@ -17,12 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::history::{Action, History, Observed};
 use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::keys::{self, Read, Selection};
 use distdb_protocol::ops::reply::{self, Delete, Get};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_store::history::{Action, History, Observed};
 
 use crate::cluster::SetOnDrop;
 use crate::cluster::client::{Client, Outcome, key, text, value_of};

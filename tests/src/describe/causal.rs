@@ -1,8 +1,8 @@
 //! Describes the events and messages of causal mode as text.
 
 use common::causal::message::{Ack, Beat, Message, SyncChunk};
-use common::causal::write::Write;
 use distdb_protocol::clock::{Dot, VectorClock};
+use distdb_store::causal::write::Write;
 
 use super::{Names, value};
 

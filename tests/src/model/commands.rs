@@ -1,9 +1,5 @@
 //! Applies the log's commands to the [`Model`].
 
-use common::kv::command::Command;
-use common::kv::outcome::OpOutcome;
-use common::kv::outcome::{Outcome, Refused};
-use common::kv::store::Item;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, Rule};
 use distdb_protocol::ops::admin::ModeSet;
@@ -13,6 +9,9 @@ use distdb_protocol::ops::locks::{LeaseGrant, NamedLease, Unlock};
 use distdb_protocol::ops::put_many::PlainPut;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::txn::Txn;
+use distdb_store::kv::command::Command;
+use distdb_store::kv::outcome::{OpOutcome, Outcome, Refused};
+use distdb_store::kv::store::Item;
 
 use super::Model;
 

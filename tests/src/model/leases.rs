@@ -1,11 +1,11 @@
 //! Leases and locks in the [`Model`].
 
-use common::kv::lock::Claim;
-use common::kv::outcome::{Outcome, Refused};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::locks::{Claimant, Lock};
 use distdb_protocol::ops::watching::EventKind;
+use distdb_store::kv::lock::Claim;
+use distdb_store::kv::outcome::{Outcome, Refused};
 
 use super::{Model, ModelLease, ModelOutcome};
 

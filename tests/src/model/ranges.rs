@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 
-use common::kv::outcome::{Outcome, Refused, Rows, StepOutcome};
-use common::kv::store::{Head, Item};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::scan::{DeleteRange, Scan, Sort};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::transaction::{Assign, Comparison, Step, Transaction};
+use distdb_store::kv::outcome::{Outcome, Refused, Rows, StepOutcome};
+use distdb_store::kv::store::{Head, Item};
 
 use super::{Keys, Model, ModelOutcome};
 

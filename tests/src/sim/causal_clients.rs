@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::check::Violation;
 use common::protocol::{Answer, Input, RequestId};
 use distdb_protocol::client::Policy;
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
@@ -24,6 +23,7 @@ use distdb_protocol::ops::keys::{
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 use serde::de::IgnoredAny;
 
 use super::raft_clients::{CALLERS, TIMEOUT, line_of, lost};

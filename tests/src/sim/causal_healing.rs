@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use common::causal::Causal;
-use common::check::Violation;
 use common::node::Node;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::identity::NodeId;
@@ -12,6 +11,7 @@ use distdb_protocol::ops::acks::Acks;
 use distdb_protocol::ops::keys::Put;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 
 use super::world::World;
 

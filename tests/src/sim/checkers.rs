@@ -1,10 +1,10 @@
 //! Selects the checkers for a run.
 
 use common::causal::Causal;
-use common::check::Violation;
 use common::node::{Node, Record};
 use common::protocol::Outbox;
 use distdb_protocol::identity::NodeId;
+use distdb_store::check::Violation;
 
 use super::lab::Lab;
 use super::profile::Profile;

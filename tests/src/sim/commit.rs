@@ -8,8 +8,7 @@ use common::cluster::hello::Hello;
 use common::node::{Node, Submitted};
 use common::observe::Observed;
 use common::protocol::{Group, Input, Outbox};
-
-use common::check::Violation;
+use distdb_store::check::Violation;
 
 use super::gateways;
 use super::lab::Lab;

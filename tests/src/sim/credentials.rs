@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::check::Violation;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::Reception;
 use common::node::{Node, Task};
@@ -17,6 +16,7 @@ use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::trust::{Invite, RotateKey};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::check::Violation;
 
 use super::lab::Lab;
 use super::world::World;

@@ -4,10 +4,10 @@
 //! The reports use their own random generator, and are added to rounds of the event loop that
 //! happen anyway. So they do not change the faults of a seed.
 
-use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::node::{Input, Node};
 use distdb_protocol::identity::{InvitationId, NodeId};
 use distdb_protocol::ops::backup::LastBackup;
+use distdb_store::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 
 use super::dice::Dice;
 use crate::host::key_of;

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use common::kv::state::State;
 use common::node::{Input, Node};
 use common::protocol::{Answer, RequestId};
 use distdb_protocol::key::Key;
@@ -19,6 +18,7 @@ use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, EventKinds, WatchLine};
+use distdb_store::kv::state::State;
 
 use super::dice::Dice;
 use super::statistics::Statistics;

@@ -1,7 +1,6 @@
 //! The final phase of a run in broadcast mode: faults stop, and the liveness guarantees are
 //! checked. The other modes reuse some of these steps.
 
-use common::check::Violation;
 use common::cluster::hello::PROTOCOL;
 use common::node::{HostFacts, Node};
 use common::protocol::{Answer, Input, RequestId};
@@ -9,6 +8,7 @@ use distdb_protocol::ops::admin::Sync;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
+use distdb_store::check::Violation;
 
 use super::world::World;
 use crate::check::convergence;

@@ -10,9 +10,9 @@ mod seed;
 use std::fmt;
 use std::time::Duration;
 
-use common::check::Violation;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::Request;
+use distdb_store::check::Violation;
 use network::{LargeCluster, TrafficCounts, id_of};
 
 use super::lab::Lab;

@@ -10,7 +10,6 @@ mod link;
 
 use std::time::Duration;
 
-use common::check::Violation;
 use common::protocol::{Answer, RequestId};
 use distdb_protocol::client::lease::{KeepAlive, Validity};
 use distdb_protocol::client::lock::Claim;
@@ -22,6 +21,7 @@ use distdb_protocol::ops::locks::{LeaseGrant, Lock, NamedLease};
 use distdb_protocol::ops::reply::Lease;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::check::Violation;
 use link::HolderConnection;
 
 use super::machine::Clock;

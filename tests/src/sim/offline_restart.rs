@@ -3,11 +3,11 @@
 //! are too short for a node to become ready alone.
 
 use common::broadcast::FOUND_PATIENCE;
-use common::check::Violation;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 
 use super::world::World;
 

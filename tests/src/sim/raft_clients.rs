@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use common::check::Violation;
-use common::kv::command::Tag;
 use common::protocol::{Answer, Input, RequestId};
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
 use distdb_protocol::client::{Error, ErrorKind, Policy};
@@ -16,6 +14,8 @@ use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::reply::ReplyLine;
 use distdb_protocol::ops::request::{Call, OnceId};
 use distdb_protocol::time::Time;
+use distdb_store::check::Violation;
+use distdb_store::kv::command::Tag;
 use serde::de::IgnoredAny;
 
 use super::lab::Lab;

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::check::Violation;
 use common::node::Node;
 use common::protocol::{Answer, Input};
 use common::raft::{FED_MAX, Raft};
@@ -17,6 +16,7 @@ use distdb_protocol::ops::reply::{Item, Reply};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 
 use super::machine::Machine;
 use super::world::World;

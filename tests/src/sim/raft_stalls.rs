@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use common::check::Violation;
 use common::node::Node;
 use common::protocol::{Answer, Input, RequestId};
 use distdb_protocol::identity::LeaseId;
@@ -20,6 +19,7 @@ use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::status::MemberProgress;
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 
 use super::world::World;
 

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use common::check::Violation;
 use common::observe::Observed;
 use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::time::Time;
+use distdb_store::check::Violation;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::trace::Line;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use common::broadcast::message::Message as Broadcast;
-use common::check::Violation;
 use common::node::Message;
 use common::protocol::Envelope;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
+use distdb_store::check::Violation;
 
 use super::world::World;
 

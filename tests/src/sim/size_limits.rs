@@ -2,7 +2,6 @@
 //! [`distdb_protocol::sizes`]. The nodes' messages, answers and records must stay within those
 //! limits.
 
-use common::check::Violation;
 use common::node::Message;
 use common::peer::frame;
 use common::protocol::Answer;
@@ -12,6 +11,7 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::reply::{Header, ReplyLine};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::sizes::{ANSWER_BYTES_MAX, FRAME_BYTES_MAX, LINE_BYTES_MAX};
+use distdb_store::check::Violation;
 
 use super::lab::Lab;
 use super::world::World;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::check::Violation;
 use common::protocol::{Answer, Group, Input, RequestId};
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::time::Time;
+use distdb_store::check::Violation;
 
 use super::background_tasks::BackgroundTask;
 use super::broadcast_clients::BroadcastClients;

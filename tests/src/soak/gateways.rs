@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use common::check::linearizability::{self, STEPS_MAX, Verdict};
-use common::check::revisions;
-use common::history::{Action, Answer, History, Observed, Outcome};
+use distdb_store::check::linearizability::{self, STEPS_MAX, Verdict};
+use distdb_store::check::revisions;
+use distdb_store::history::{Action, Answer, History, Observed, Outcome};
 use serde_json::{Value, json};
 
 use crate::cluster::WAIT_TIME_MAX;

@@ -10,15 +10,10 @@ use common::broadcast::message::{
     ComparisonReport, Heartbeat, Message as Broadcast, RepairChunk, RepairChunkId, RepairContent,
     RepairMessage, RepairQuery, RepairRequest, SyncChunk,
 };
-use common::broadcast::store::{Entry, Write};
-use common::causal::hybrid::Timestamp;
 use common::causal::message as causal;
 use common::causal::message::{Ack, Beat, Message as Causal};
-use common::causal::write::Write as CausalWrite;
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
-use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
-use common::kv::command::{Command, Origin};
 use common::node::Message;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
@@ -35,6 +30,11 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::{Ballot, EntryId, Index, Match, Term};
 use distdb_protocol::value::Value;
+use distdb_store::broadcast::{Entry, Write};
+use distdb_store::causal::hybrid::Timestamp;
+use distdb_store::causal::write::Write as CausalWrite;
+use distdb_store::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
+use distdb_store::kv::command::{Command, Origin};
 
 /// Above all that a young cluster has reached.
 const HIGH: u64 = 1 << 30;

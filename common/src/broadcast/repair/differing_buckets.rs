@@ -1,6 +1,6 @@
 //! The donor's record of the hash tree buckets that a requester has reported as different.
 
-use crate::hash_tree::{Bucket, BucketSet, HashTree};
+use distdb_store::hash_tree::{Bucket, BucketSet, HashTree};
 
 /// The hash tree buckets that a repairing peer has reported as different from this node's. This
 /// node sends the peer the entries in these buckets.

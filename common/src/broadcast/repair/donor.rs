@@ -4,6 +4,8 @@
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::time::Time;
+use distdb_store::broadcast::{Store, Write};
+use distdb_store::hash_tree::{Bucket, HashTree};
 
 use crate::broadcast::message::Message;
 use crate::broadcast::repair::differing_buckets::DifferingBuckets;
@@ -11,10 +13,8 @@ use crate::broadcast::repair::message::{
     RepairChunk, RepairChunkId, RepairContent, RepairMessage, RepairQuery, RepairRequest,
 };
 use crate::broadcast::repair::turns::CHUNK_BYTES_MIN;
-use crate::broadcast::store::{Store, Write};
 use crate::broadcast::sync_donor::bytes_in_chunk;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
-use crate::hash_tree::{Bucket, HashTree};
 use crate::observe::{BroadcastEvent, Event};
 
 /// The most keys that a node scans to build one chunk of a repair, so that the scan takes only a

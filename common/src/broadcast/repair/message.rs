@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use distdb_protocol::clock::version::CLOCK_PEER_MAX;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
+use distdb_store::broadcast::Write;
+use distdb_store::hash_tree::Bucket;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::message::{Heard, is_plausible};
-use crate::broadcast::store::Write;
-use crate::hash_tree::Bucket;
 
 /// The size of the hash tree that repairs compare: 256 branches, with 65,536 leaves (buckets) in
 /// all.

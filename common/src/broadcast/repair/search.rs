@@ -9,8 +9,9 @@
 
 use std::collections::BTreeSet;
 
+use distdb_store::hash_tree::{Bucket, HashTree};
+
 use crate::broadcast::repair::message::{RepairChunkId, RepairContent, RepairQuery, RepairRequest};
-use crate::hash_tree::{Bucket, HashTree};
 
 /// The state of a repair's comparison of hash trees, which finds the buckets in which this node's
 /// keys differ from a peer's.

@@ -11,9 +11,9 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
+use distdb_store::causal::write::Write;
 
 use crate::causal::message::Message;
-use crate::causal::write::Write;
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;

@@ -10,13 +10,13 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::acks::Acks;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::time::Time;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::write::Write;
+use distdb_store::kv::command::Tag;
 
 use crate::causal::clients::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
-use crate::causal::store::Store;
-use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
-use crate::kv::command::Tag;
 use crate::protocol::RequestId;
 use crate::storage::MAINTENANCE_BYTES;
 

@@ -19,15 +19,15 @@ use distdb_protocol::sizes::{
 };
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use distdb_store::causal::version::Version;
+use distdb_store::kv::page::{Row, page};
 
 use crate::causal::trace_events::dots;
-use crate::causal::version::Version;
 use crate::causal::{Causal, Effects};
-use crate::kv::page::{Row, page};
-use crate::kv::watch::newest::Holder;
 use crate::observe::CausalDetail;
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, RequestId};
+use crate::watch::newest::Holder;
 
 /// The most keys in one reply to a `conflicts` request.
 const CONFLICTS_MAX: usize = 1_000;

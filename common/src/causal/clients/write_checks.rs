@@ -8,12 +8,12 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::served::CausalWrite;
 use distdb_protocol::resolver;
 use distdb_protocol::time::Time;
+use distdb_store::kv::outcome::Outcome;
+use distdb_store::kv::session::{Known, forgotten, too_many_clients};
 
 use crate::causal::Causal;
 use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
 use crate::causal::clients::write_request::WriteRequest;
-use crate::kv::outcome::Outcome;
-use crate::kv::session::{Known, forgotten, too_many_clients};
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 
 /// The most write requests that may wait for acknowledgements. Further ones that need another

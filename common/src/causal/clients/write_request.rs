@@ -4,8 +4,8 @@ use distdb_protocol::access::Actor;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::ops::acks::Acks;
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::Tag;
 
-use crate::kv::command::Tag;
 use crate::protocol::RequestId;
 
 /// A client's write request, without its operation.

@@ -15,16 +15,17 @@ use distdb_protocol::resolver;
 use distdb_protocol::sizes::VALUE_BYTES_MAX;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use distdb_store::causal::hybrid;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
+use distdb_store::kv::command::Tag;
+use distdb_store::kv::outcome::Outcome;
 
 use crate::causal::clients::prefix_deletion::DELETIONS_MAX;
 use crate::causal::clients::reads::SIBLINGS_BYTES_MAX;
 use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
 use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
-use crate::causal::version::Version;
-use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
-use crate::causal::{Causal, Effects, hybrid};
-use crate::kv::command::Tag;
-use crate::kv::outcome::Outcome;
+use crate::causal::{Causal, Effects};
 use crate::observe::{Arrival, Basis};
 use crate::protocol::RequestId;
 

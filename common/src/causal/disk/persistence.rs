@@ -2,13 +2,13 @@
 
 use distdb_protocol::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::causal::Snapshot;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 
 use crate::causal::disk::durability::WalRecordSideEffects;
 use crate::causal::record::{Record, Step};
-use crate::causal::snapshot::Snapshot;
-use crate::causal::store::Store;
 use crate::causal::transfer::staged_state::JOIN_BYTES;
-use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;

@@ -6,6 +6,11 @@ use std::sync::Arc;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::modes::ModeTable;
 use distdb_protocol::time::{Time, Timers};
+use distdb_store::causal::Snapshot;
+use distdb_store::causal::hybrid::HybridClock;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::write::Write;
+use distdb_store::kv::session::Sessions;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -15,17 +20,12 @@ use crate::causal::clients::parked_requests::ParkedRequests;
 use crate::causal::clients::prefix_deletion::CausalPrefixDeletions;
 use crate::causal::disk::persistence::{SnapshotSchedule, UnsavedWalSteps};
 use crate::causal::heartbeats::state::Heartbeats;
-use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::record::{Record, Step};
 use crate::causal::replication::delivery::DeliveryBuffer;
 use crate::causal::replication::unsent::DelayedClock;
-use crate::causal::snapshot::Snapshot;
-use crate::causal::store::Store;
 use crate::causal::transfer::state::Transfers;
-use crate::causal::write::Write;
 use crate::config::Config;
-use crate::kv::session::Sessions;
 use crate::storage::FreeSpace;
 
 /// The reason why the state of causal mode can't be recovered from the disk.

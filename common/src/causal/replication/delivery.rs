@@ -8,9 +8,9 @@ use distdb_protocol::clock::{Dot, NODES_MAX, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::time::Time;
+use distdb_store::causal::write::{LAMPORT_PEER_MAX, Write};
 
 use crate::causal::record::Step;
-use crate::causal::write::{LAMPORT_PEER_MAX, Write};
 use crate::causal::{Causal, Effects};
 use crate::observe::{Arrival, CausalDetail, CausalEvent};
 use crate::protocol::Change;
@@ -245,7 +245,7 @@ mod tests {
     fn a_write_is_due_behind_its_past_and_once() {
         let dot = |node, counter| Dot { node: NodeId(node), counter };
         let write = |dot, past| {
-            let mut write = crate::causal::write::tests::write(dot);
+            let mut write = crate::causal::tests::write(dot);
             write.past = past;
             write
         };

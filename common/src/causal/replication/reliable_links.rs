@@ -20,10 +20,10 @@ use std::time::Duration;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::time::Time;
+use distdb_store::causal::write::{WRITE_BYTES_MAX, Write};
 
 use crate::causal::message::{Ack, BEYOND_MAX, Message};
 use crate::causal::replication::peer::{CausalPeer, FLIGHT_BYTES_MAX};
-use crate::causal::write::{WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::observe::CausalDetail;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::causal::tests::write;
 use distdb_protocol::clock::Dot;
 
 use super::*;
-use crate::causal::write::tests::write;
 
 /// A write that no node of these tests has made.
 const UNKNOWN: Dot = Dot { node: NodeId(9), counter: 1 };

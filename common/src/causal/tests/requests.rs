@@ -60,7 +60,7 @@ impl CausalTestCluster {
     /// The concurrent values of a key, in the order of their bytes.
     pub(super) fn values(&self, node: u64, key: &str) -> Vec<String> {
         let versions = self.node(node).store().get(&of(key));
-        let text = |version: &crate::causal::version::Version| {
+        let text = |version: &distdb_store::causal::version::Version| {
             String::from_utf8_lossy(&version.value).into_owned()
         };
         let mut values: Vec<String> = versions.iter().map(text).collect();

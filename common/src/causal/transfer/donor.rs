@@ -3,11 +3,11 @@
 
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::time::Time;
+use distdb_store::causal::patch::Cursor;
+use distdb_store::hash_tree::BucketSet;
 
 use crate::causal::message::Message;
-use crate::causal::patch::Cursor;
 use crate::causal::transfer::pinned::PinnedSnapshot;
-use crate::causal::tree::BucketSet;
 use crate::causal::{Causal, Effects};
 use crate::observe::CausalEvent;
 

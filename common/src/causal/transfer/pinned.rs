@@ -5,12 +5,12 @@ use std::time::Duration;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::sizes::FRAME_BYTES_MAX;
 use distdb_protocol::time::Time;
+use distdb_store::causal::patch::Cursor;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::version::VERSION_BYTES_MAX;
+use distdb_store::hash_tree::{Bucket, BucketSet};
 
 use crate::causal::message::{Message, SyncChunk};
-use crate::causal::patch::Cursor;
-use crate::causal::store::Store;
-use crate::causal::tree::{Bucket, BucketSet};
-use crate::causal::version::VERSION_BYTES_MAX;
 
 /// The target size of a chunk, in bytes. A chunk ends with the version that reaches this size.
 const CHUNK_BYTES: usize = 384 * 1024;

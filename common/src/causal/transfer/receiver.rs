@@ -7,14 +7,14 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::time::Time;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::write::Write;
 
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
-use crate::causal::store::Store;
 use crate::causal::trace_events::held_of;
 use crate::causal::transfer::incoming::{IncomingTransfer, ManualRepair};
 use crate::causal::transfer::staged_state::{MergedTransferChunk, StagedTransferState};
-use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::{Answer, RequestId};

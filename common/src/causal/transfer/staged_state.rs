@@ -5,13 +5,13 @@ use std::sync::Arc;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::key::Key;
 use distdb_protocol::sizes::DOT_BYTES;
+use distdb_store::causal::patch::{Cursor, Patch};
+use distdb_store::causal::store::Store;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::Write;
+use distdb_store::hash_tree::{Bucket, BucketSet};
 
 use crate::causal::message::SyncChunk;
-use crate::causal::patch::{Cursor, Patch};
-use crate::causal::store::Store;
-use crate::causal::tree::{Bucket, BucketSet};
-use crate::causal::version::Version;
-use crate::causal::write::Write;
 
 /// Limits how many of this node's versions are compared with one chunk of a state transfer. This
 /// keeps the merge of a chunk from delaying other work.

@@ -7,12 +7,12 @@ use std::time::Duration;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::time::Time;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::write::Write;
 
-use crate::causal::store::Store;
 use crate::causal::transfer::incoming::IncomingTransfer;
 use crate::causal::transfer::pinned::PinnedSnapshot;
 use crate::causal::transfer::staged_state::StagedTransferState;
-use crate::causal::write::Write;
 
 /// The memory limit for the writes that a node applies during an incoming state transfer, in bytes.
 /// They are kept until the transfer ends, to apply them to its result as well.

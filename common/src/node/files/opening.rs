@@ -3,8 +3,8 @@
 use std::io::{self, BufReader, Read};
 
 use distdb_protocol::identity::NodeName;
+use distdb_store::broadcast::Store;
 
-use crate::broadcast::store::Store;
 use crate::node::files::commit::WalCommitRecords;
 use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Found, Identity};
@@ -24,7 +24,7 @@ pub struct Scanned {
     /// The newest snapshot of raft mode.
     pub snapshot: Option<raft_mode::snapshot::Snapshot>,
     /// The newest snapshot of causal mode.
-    pub causal_snapshot: Option<causal::snapshot::Snapshot>,
+    pub causal_snapshot: Option<distdb_store::causal::Snapshot>,
     /// The keys in broadcast mode. Empty unless the node has just been restored from a backup.
     pub broadcast: Store,
 }

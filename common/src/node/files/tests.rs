@@ -5,12 +5,12 @@ use distdb_protocol::identity::{ClusterId, Keys, NodeId, NodeName};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_store::kv::state::State;
+use distdb_store::kv::store::Writing;
 
 use super::*;
 use crate::broadcast;
 use crate::cluster::members::{MEMBERS_MAX, Member};
-use crate::kv::state::State;
-use crate::kv::store::Writing;
 use crate::node::{Found, Record};
 use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Payload};

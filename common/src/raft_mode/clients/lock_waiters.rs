@@ -15,9 +15,9 @@ use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::Time;
+use distdb_store::kv::lock::GrantEvent;
+use distdb_store::kv::state::State;
 
-use crate::kv::lock::GrantEvent;
-use crate::kv::state::State;
 use crate::protocol::RequestId;
 
 /// How often a lagging node asks the leader whether its clients' waiting lock requests were

@@ -26,8 +26,8 @@ use distdb_protocol::ops::reply::Header;
 use distdb_protocol::ops::version::VersionGatedFeature;
 use distdb_protocol::term::Index;
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::{Command, Origin, Proposal};
 
-use crate::kv::command::{Command, Origin, Proposal};
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::raft::log::Entry;

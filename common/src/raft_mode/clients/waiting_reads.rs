@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use distdb_protocol::key::Key;
 use distdb_protocol::term::Index;
+use distdb_store::kv::state::State;
 
-use crate::kv::state::State;
 use crate::protocol::RequestId;
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::query::StateQuery;

@@ -13,9 +13,9 @@ use distdb_protocol::ops::request::{ONCE_BYTES_MAX, Request};
 use distdb_protocol::sizes::UNCOMMITTED_BYTES_MAX;
 use distdb_protocol::term::Index;
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::{Command, Origin, Proposal};
+use distdb_store::kv::once;
 
-use crate::kv::command::{Command, Origin, Proposal};
-use crate::kv::once;
 use crate::raft::log::Entry;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::renewal_priority::may_overtake;

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use distdb_protocol::access::Actor;
+use distdb_store::kv::command::Origin;
 
-use crate::kv::command::Origin;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 
 /// The requests that wait for a leadership transfer to end, or for the leader to accept writes

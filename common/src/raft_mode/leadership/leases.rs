@@ -46,10 +46,10 @@ use std::time::Duration;
 use distdb_protocol::identity::{LeaseId, NodeId};
 use distdb_protocol::term::{Index, Term};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::command::Command;
+use distdb_store::kv::lease::Lease;
+use distdb_store::kv::page::PAGE_ITEMS_MAX;
 
-use crate::kv::command::Command;
-use crate::kv::lease::Lease;
-use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::raft::Raft;
 use crate::raft_mode::leadership::leases::age_recovery::LeaseAgeRecovery;
 use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::term::Index;
+use distdb_store::kv::command::{Origin, Proposal};
 
-use crate::kv::command::{Origin, Proposal};
 use crate::raft_mode::replica::Replica;
 
 /// The lease renewals that this leader has proposed and that may still be unapplied, the latest one

@@ -8,9 +8,9 @@ use distdb_protocol::ops::keys::Compact;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::Index;
 use distdb_protocol::time::{Time, millis};
+use distdb_store::kv::command::Command;
 
 use crate::config::Keeping;
-use crate::kv::command::Command;
 use crate::raft_mode::leadership::admission::answers_max;
 use crate::raft_mode::replica::Replica;
 

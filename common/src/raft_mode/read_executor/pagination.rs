@@ -13,8 +13,8 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::Scan;
 use distdb_protocol::ops::transaction::StepDone;
 use distdb_protocol::time::Time;
+use distdb_store::kv::state::CachedSortedScan;
 
-use crate::kv::state::CachedSortedScan;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::raft_mode::compacted_history::PAUSE_MAX;
 

@@ -3,9 +3,9 @@
 use distdb_protocol::ops::admin::{OfMember, TransferLeader};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::keys::Selection;
+use distdb_store::kv::session::REMEMBERED;
 
 use super::*;
-use crate::kv::session::REMEMBERED;
 use crate::storage::MAINTENANCE_BYTES;
 
 const FULL: Input<Message, Box<Snapshot>> = Input::Disk(FreeSpace::Reserve(10_000));

@@ -3,9 +3,9 @@
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::locks::{Claimant, Leader, Lock, Unlock};
+use distdb_store::kv::command::{Command, Origin};
 
 use super::*;
-use crate::kv::command::{Command, Origin};
 use crate::raft_mode::tests::request_builders::grant_of;
 
 const HOUR: Duration = Duration::from_secs(3_600);

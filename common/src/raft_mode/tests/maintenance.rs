@@ -7,9 +7,9 @@ use distdb_protocol::ops::keys::{Compact, Get, Moment, Selection};
 use distdb_protocol::ops::locks::{Claimant, Lock, NamedLease, Unlock};
 use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::ops::txn::Txn;
+use distdb_store::kv::session::REMEMBERED;
 
 use super::*;
-use crate::kv::session::REMEMBERED;
 use crate::raft_mode::tests::request_builders::grant_of;
 
 fn cluster(keeping: Keeping) -> Cluster {

@@ -1,9 +1,9 @@
 //! Requests of clients, at leaders, at followers, and when the leader is lost: §8.
 
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_store::kv::outcome::Outcome;
 
 use super::*;
-use crate::kv::outcome::Outcome;
 use crate::raft_mode::message::Answered;
 
 fn revision_put(cluster: &Cluster, id: RequestId) -> (u64, bool) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::history::{Action, Observed, Operation, Outcome};
+use distdb_store::history::{Action, Observed, Operation, Outcome};
 use serde::Serialize;
 
 /// Values are truncated to this many characters in the diagram.

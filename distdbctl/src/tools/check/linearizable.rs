@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use common::check::linearizability::{self, Explanation, STEPS_MAX};
-use common::check::revisions;
-use common::history::{Action, Answer, History, Observed, Outcome};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::keys::{self, Read, Selection};
 use distdb_protocol::ops::reply::{self, Delete, Get};
 use distdb_protocol::ops::request::Request;
+use distdb_store::check::linearizability::{self, Explanation, STEPS_MAX};
+use distdb_store::check::revisions;
+use distdb_store::history::{Action, Answer, History, Observed, Outcome};
 use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::backup::format::etcd_padding;
 use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
 use distdb_protocol::client::decode;
@@ -15,6 +14,7 @@ use distdb_protocol::ops::bytes::Base64Bytes;
 use distdb_protocol::ops::frame;
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_store::backup::format::etcd_padding;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;

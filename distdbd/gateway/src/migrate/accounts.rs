@@ -2,8 +2,8 @@
 //! them.
 
 use anyhow::Result;
-use common::kv::accounts::Accounts;
 use distdb_protocol::ops::etcd_auth::{AuthChange, AuthRefusal, ROOT};
+use distdb_store::kv::accounts::Accounts;
 
 use crate::api::auth::permission_of;
 use crate::client::{Client, EtcdCallError};

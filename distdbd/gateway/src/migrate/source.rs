@@ -5,13 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use common::backup::builder::{Builder, Entry, Item, Source};
 use distdb_protocol::access::Actor;
 use distdb_protocol::identity::{ClusterId, LeaseId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
+use distdb_store::backup::builder::{Builder, Entry, Item, Source};
 use indicatif::{ProgressBar, ProgressStyle};
 use nix::unistd::User;
 use tokio::task::JoinSet;

@@ -7,11 +7,11 @@ use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use common::backup::Source;
 use common::protocol::RequestId;
 use distdb_protocol::ops::backup::{Backup, BackupMore, BackupPiece};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Reply;
+use distdb_store::backup::Source;
 
 use crate::control::ClientInput;
 

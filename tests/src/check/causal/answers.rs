@@ -13,8 +13,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::causal::write::Write;
-use common::kv::command::Tag;
 use common::node::Node;
 use common::protocol::{Answer, RequestId};
 use distdb_protocol::clock::context::Context;
@@ -26,6 +24,8 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::{self, Element, Put, Resolve};
 use distdb_protocol::ops::reply::{Count, Delete, Get, List, Reply};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_store::causal::write::Write;
+use distdb_store::kv::command::Tag;
 
 use super::ledger::WriteLedger;
 use super::replicas::ReplicasCheck;

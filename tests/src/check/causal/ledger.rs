@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::causal::version::Version;
-use common::causal::write::Write;
-use common::kv::command::Tag;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::Write;
+use distdb_store::kv::command::Tag;
 
 /// All writes, each once.
 #[derive(Debug, Default)]

@@ -8,9 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::causal::version::Version;
-use common::causal::write::Write;
-use common::kv::command::Tag;
 use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::identity::NodeId;
@@ -18,6 +15,9 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::{Delete, Element, Incr, Put, Resolve, Selection};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::value::Value;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::Write;
+use distdb_store::kv::command::Tag;
 
 use super::ledger::WriteLedger;
 

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use common::causal::Causal;
 use common::causal::message::{Beat, Message};
 use common::causal::record::Step;
-use common::causal::store::Store;
-use common::causal::version::Version;
-use common::causal::write::Write;
 use common::node::Record;
 use common::protocol::Envelope;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
+use distdb_store::causal::store::Store;
+use distdb_store::causal::version::Version;
+use distdb_store::causal::write::Write;
 
 use super::ledger::WriteLedger;
 

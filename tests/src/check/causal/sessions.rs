@@ -8,10 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use common::check::Violation;
 use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::ops::reply::Reply;
+use distdb_store::check::Violation;
 
 /// Checks one client session, by remembering the writes that its answers have included.
 #[derive(Debug, Default)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use common::causal::version::Version;
 use distdb_protocol::clock::Dot;
 use distdb_protocol::modes::Resolver;
 use distdb_protocol::ops::bytes::join;
 use distdb_protocol::ops::conflict::Sibling;
 use distdb_protocol::ops::reply::{Get, Item};
 use distdb_protocol::value::Value;
+use distdb_store::causal::version::Version;
 
 use super::origins::integer;
 

@@ -9,17 +9,17 @@
 //!    of writes, so no search is needed.
 //! 3. A stale read shows what was committed at its revision, and a process never goes back.
 //!
-//! This checker uses the ledger. [`common::check::linearizability`] uses only the answers.
+//! This checker uses the ledger. [`distdb_store::check::linearizability`] uses only the answers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::kv::command::Tag;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes::join;
 use distdb_protocol::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
+use distdb_store::kv::command::Tag;
 
 use super::historical_reads;
 use super::ledger::CommittedLedger;

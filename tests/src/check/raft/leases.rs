@@ -7,9 +7,9 @@
 //! Source: pitfalls T1, T4, T6. TLA+: `NoEarlyExpiry`. It catches the mutant
 //! `a_lease_counts_from_its_answer`.
 
-use common::kv::state::State;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
+use distdb_store::kv::state::State;
 
 /// The lease and lock that the client library reports as held at some moment.
 #[derive(Debug, Clone)]

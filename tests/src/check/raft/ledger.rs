@@ -14,11 +14,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use common::kv::command::{Command, Proposal, Tag};
-use common::kv::history::Event as Change;
-use common::kv::outcome::Outcome;
-use common::kv::state::State;
-use common::kv::store::Item;
 use common::observe::{Event, Observed};
 use common::raft::Raft;
 use common::raft::log::{Entry, Payload};
@@ -30,6 +25,11 @@ use distdb_protocol::ops::keys::Put;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::{Index, Term};
 use distdb_protocol::value::Value;
+use distdb_store::kv::command::{Command, Proposal, Tag};
+use distdb_store::kv::history::Event as Change;
+use distdb_store::kv::outcome::Outcome;
+use distdb_store::kv::state::State;
+use distdb_store::kv::store::Item;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::Model;

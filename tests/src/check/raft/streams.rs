@@ -15,13 +15,13 @@ mod stream;
 
 use std::collections::BTreeMap;
 
-use common::kv::state::State;
 use common::protocol::{Answer, Input, RequestId};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::range_watch::Progressed;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::Request;
+use distdb_store::kv::state::State;
 use stream::{CheckedWatch, RetainedRevisions, WatchParameters};
 
 use super::ledger::CommittedLedger;

@@ -6,10 +6,10 @@
 //! Source: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of `spec/Watch.tla`; pitfalls W1, W3,
 //! W5, W7, W9.
 
-use common::kv::history::Event;
-use common::kv::store::Item;
 use distdb_protocol::ops::bytes::join;
 use distdb_protocol::ops::watching::{Events, Joined, WatchEvent};
+use distdb_store::kv::history::Event;
+use distdb_store::kv::store::Item;
 
 use super::ledger::CommittedLedger;
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use common::causal;
-use common::kv::command::{Command, Proposal};
 use common::node::{Message, Node};
 use common::observe::{Arrival, CausalEvent, Event};
 use common::raft::log::{Log, Payload};
@@ -14,6 +13,7 @@ use common::raft_mode::message::{self as raft_mode, Answered, Ask};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{Ballot, EntryId, Index, Match};
+use distdb_store::kv::command::{Command, Proposal};
 
 use crate::describe::{self, Names};
 
@@ -241,7 +241,7 @@ impl Transcript {
     pub(super) fn versions_of(&self, id: NodeId, node: &Node) -> Option<String> {
         let causal = node.causal()?;
         let versions = causal.store().iter().flat_map(|(key, versions)| {
-            let of = |version: &causal::version::Version| {
+            let of = |version: &distdb_store::causal::version::Version| {
                 (version.dot, describe::value(&version.value()))
             };
             let versions = versions.iter().map(of);

@@ -3,16 +3,15 @@
 
 use std::time::Duration;
 
-use common::causal;
 use common::cluster::members::Member;
 use common::config::{Config, Keeping, Seating};
-use common::kv::state::State;
 use common::node::{Found, Identity, Node};
 use common::raft::configuration::{Change, Configuration};
 use common::raft_mode::snapshot::Snapshot;
 use distdb_protocol::identity::{ClusterId, Keys};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_store::kv::state::State;
 
 use super::network::id_of;
 use crate::host::key_of;
@@ -41,7 +40,10 @@ pub(super) fn nodes(lab: Lab, members: usize, seed: u64) -> Vec<Node> {
         let found = Found {
             identity: Some(identity),
             snapshot: Some(snapshot.clone()),
-            causal_snapshot: Some(causal::snapshot::Snapshot { ready: true, ..Default::default() }),
+            causal_snapshot: Some(distdb_store::causal::Snapshot {
+                ready: true,
+                ..Default::default()
+            }),
             ..Found::default()
         };
         Node::recover(config(own, mode, seed), found).expect("the snapshots fit together")

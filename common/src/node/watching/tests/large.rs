@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use distdb_store::kv::state::State;
+use distdb_store::work_counter;
+
 use super::*;
-use crate::kv::state::State;
-use crate::work_counter;
 
 impl WatchTestNode {
     /// Stores `count` keys, numbered from `prefix` + 00000 on, with 50 keys in each revision.

@@ -10,9 +10,9 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::locks::NamedLease;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::Index;
+use distdb_store::kv::command::{Origin, Proposal};
+use distdb_store::kv::outcome::{Outcome, Refused};
 
-use crate::kv::command::{Origin, Proposal};
-use crate::kv::outcome::{Outcome, Refused};
 use crate::raft::Raft;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;

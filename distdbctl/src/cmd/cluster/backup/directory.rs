@@ -5,9 +5,9 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use common::backup::directory::Chain;
-use common::backup::follow::Folder;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_store::backup::directory::Chain;
+use distdb_store::backup::follow::Folder;
 
 use crate::term::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 use crate::term::error::CliError;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use common::backup::directory::Chain;
-use common::backup::{Contents, RestoreError, restore, restore_moment};
 use distdb_protocol::modes::{Mode, Resolver};
 use distdb_protocol::ops::keys::Moment;
+use distdb_store::backup::directory::Chain;
+use distdb_store::backup::{Contents, RestoreError, restore, restore_moment};
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};

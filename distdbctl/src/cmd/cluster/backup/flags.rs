@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand};
-use common::backup::directory::Keep;
 use distdb_input::{duration, path};
+use distdb_store::backup::directory::Keep;
 
 use crate::support::flags::RevisionOrTime;
 use crate::term::error::CliError;

@@ -6,8 +6,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use common::backup::directory::Keep;
-use common::backup::follow::{Answer, FollowError, Follower, Notice};
 use distdb_protocol::client::Patience;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::ops::backup::Backup;
@@ -16,6 +14,8 @@ use distdb_protocol::ops::reply::Served;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::status::{MemberProgress, Status};
 use distdb_protocol::time::{Time, millis};
+use distdb_store::backup::directory::Keep;
+use distdb_store::backup::follow::{Answer, FollowError, Follower, Notice};
 
 use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;

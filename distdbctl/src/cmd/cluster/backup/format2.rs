@@ -40,9 +40,6 @@ mod locks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::backup::Contents;
-use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
-use common::kv::lock::Claim;
 use distdb_protocol::client::{Patience, retry};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
@@ -57,6 +54,9 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::{PeerState, Status};
 use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::time::millis;
+use distdb_store::backup::Contents;
+use distdb_store::backup::builder::{Builder, Entry, Item, Sibling, Source};
+use distdb_store::kv::lock::Claim;
 use serde::de::IgnoredAny;
 
 use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, LegacyBackupConnection};

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use common::backup::directory::Chain;
-use common::backup::format::{BackupError, Counts, Head, Reader};
-use common::backup::timeline::{Damage, Scan, Span, survey};
-use common::backup::{restore, verify_chain};
 use distdb_protocol::identity::{ClusterId, NodeName};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::time::show_unix_ms;
+use distdb_store::backup::directory::Chain;
+use distdb_store::backup::format::{BackupError, Counts, Head, Reader};
+use distdb_store::backup::timeline::{Damage, Scan, Span, survey};
+use distdb_store::backup::{restore, verify_chain};
 use serde::Serialize;
 
 use crate::cmd::cluster::backup::directory::names;

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use common::backup::format::{MAGIC, Reader};
 use distdb_protocol::identity::ClusterId;
+use distdb_store::backup::format::{MAGIC, Reader};
 
 use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::{AtomicFile, unwritable};

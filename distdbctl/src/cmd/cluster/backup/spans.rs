@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use common::backup::timeline::{Cover, Scan, Span};
 use distdb_protocol::time::show_unix_ms;
+use distdb_store::backup::timeline::{Cover, Scan, Span};
 use serde::Serialize;
 
 use crate::term::answer::{CommandOutput, TextOutput};

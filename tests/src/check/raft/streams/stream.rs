@@ -1,7 +1,5 @@
 //! Checks one watch on one node, from its request to its last line.
 
-use common::kv::history::Event;
-use common::kv::store::Item;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::access::By;
 use distdb_protocol::ops::admin::Watch;
@@ -12,6 +10,8 @@ use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKinds, Events, WatchLine};
+use distdb_store::kv::history::Event;
+use distdb_store::kv::store::Item;
 
 use crate::check::raft::ledger::CommittedLedger;
 

@@ -1,11 +1,11 @@
 //! Converts a key's history, as a daemon of data format 2 reports it, into the items of a backup.
 
-use common::backup::builder::{Entry, Item};
-use common::kv::history::Author;
 use distdb_protocol::access::Actor;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::ops::{bytes, reply};
+use distdb_store::backup::builder::{Entry, Item};
+use distdb_store::kv::history::Author;
 use serde::Deserialize;
 
 use crate::term::error::CliError;

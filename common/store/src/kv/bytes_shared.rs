@@ -1,0 +1,13 @@
+//! Serializes an `Arc<[u8]>` as a byte string, for `#[serde(with = ...)]` with postcard.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serializer};
+
+pub fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(bytes)
+}
+
+pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[u8]>, D::Error> {
+    <&[u8]>::deserialize(from).map(Arc::from)
+}

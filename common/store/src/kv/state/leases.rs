@@ -1,0 +1,163 @@
+//! Commands about leases.
+
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::locks::LeaseGrant;
+use distdb_protocol::ops::watching::EventKind;
+
+use crate::kv::command::Origin;
+use crate::kv::history::Author;
+use crate::kv::lease::{LEASES_MAX, Lease};
+use crate::kv::lock::GrantEvent;
+use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::state::{EntryApplyContext, State};
+
+/// The increment by which the search for an unused lease id advances when a candidate is taken.
+pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
+impl State {
+    pub(super) fn grant(
+        &mut self,
+        &LeaseGrant { lease, ttl_ms }: &LeaseGrant,
+        is_unlogged: bool,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
+        let lease = match lease {
+            Some(lease) if self.leases.get(lease).is_some() => return Err(Refused::LeaseExists),
+            Some(lease) => lease,
+            None => self.unused_lease_id(step.index),
+        };
+        self.check_lease_limit()?;
+        self.leases.grant(lease, ttl_ms, self.log_ms, false, step.owner.cloned());
+        if is_unlogged {
+            self.leases.keep_unlogged(lease, step.index);
+        }
+        Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
+    }
+
+    /// Creates the lease for a put with a TTL. The lease belongs to that single key.
+    pub(super) fn grant_own(
+        &mut self,
+        ttl_ms: u64,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<LeaseId, Refused> {
+        self.check_lease_limit()?;
+        let lease = self.unused_lease_id(step.index);
+        self.leases.grant(lease, ttl_ms, self.log_ms, true, step.owner.cloned());
+        Ok(lease)
+    }
+
+    fn check_lease_limit(&self) -> Result<(), Refused> {
+        if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
+    }
+
+    /// Chooses an id for a new lease. It is the log entry's `index`, unless a client has already
+    /// picked that number as a lease id. In that case, [`NAME_STEP`] is added until the id is
+    /// unused.
+    ///
+    /// The step is odd, so the search can reach every number. It is large, so the result rarely
+    /// collides with the index of a later entry.
+    fn unused_lease_id(&self, index: u64) -> LeaseId {
+        let mut name = LeaseId(index);
+        while self.leases.get(name).is_some() {
+            name.0 = name.0.wrapping_add(NAME_STEP);
+        }
+        name
+    }
+
+    /// Checks that a lease exists. Expired leases were removed before the command runs.
+    pub(super) fn existing_lease(&self, lease: LeaseId) -> Result<LeaseId, Refused> {
+        self.leases.get(lease).map(|_| lease).ok_or(Refused::NoLease)
+    }
+
+    /// Returns the lease if the sender of a keep-alive (`origin`) may renew it without a Raft log
+    /// entry. The lease must be of the kind whose renewals bypass the log. If access rules restrict
+    /// the sender, the sender must also own the lease.
+    pub fn renewable(&self, origin: &Origin, lease: LeaseId) -> Option<&Lease> {
+        let may_renew = !origin.is_limited || self.owns(origin.actor.as_ref(), Some(lease));
+        self.leases.unlogged(lease).filter(|_| may_renew)
+    }
+
+    /// Renews a lease by applying a Raft entry.
+    ///
+    /// If `becomes_unlogged` is true, later renewals of the lease need no Raft entry. If it is
+    /// false, the lease becomes an ordinary one, and each renewal needs an entry. An earlier
+    /// release that restores the lease from a backup also makes it ordinary at its next renewal.
+    pub(super) fn keep_alive(
+        &mut self,
+        lease: LeaseId,
+        becomes_unlogged: bool,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
+        let renewed = if becomes_unlogged {
+            self.leases.keep_unlogged(lease, step.index)
+        } else {
+            self.leases.keep_alive(lease, self.log_ms)
+        };
+        let ttl_ms = renewed.ok_or(Refused::NoLease)?;
+        let keys = self.leases.get(lease).map_or(0, |lease| lease.keys.len() as u64);
+        Ok(Outcome::Leased { lease, ttl_ms, keys })
+    }
+
+    pub(super) fn revoke(
+        &mut self,
+        lease: LeaseId,
+        step: &mut EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
+        let ended = self.leases.remove(lease).ok_or(Refused::NoLease)?;
+        let deleted = self.remove_keys_of(&ended, EventKind::Delete, &step.author);
+        self.end_claims(&[(lease, ended)], step.turns);
+        Ok(Outcome::Revoked { deleted, revision: self.revision })
+    }
+
+    /// Ends all expired leases, deletes their keys, and releases their locks.
+    ///
+    /// This runs only while a log entry is applied, and uses the clock in those entries, so all
+    /// nodes expire the same leases (property T2). Locks are passed on last, so none goes to a
+    /// lease that has also expired (T5).
+    pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<GrantEvent>) {
+        let mut all = Vec::new();
+        while let Some(id) = self.leases.first_due(self.log_ms) {
+            let ended = self.leases.remove(id).expect("it was just seen");
+            self.remove_keys_of(&ended, EventKind::Expire, author);
+            all.push((id, ended));
+        }
+        self.end_claims(&all, turns);
+    }
+
+    pub(super) fn log_leases(&mut self) -> Outcome {
+        for (_, id) in self.leases.unlogged_after(None).collect::<Vec<_>>() {
+            self.leases.keep_alive(id, self.log_ms);
+        }
+        Outcome::Ticked
+    }
+
+    /// Applies the leader's decision to expire `leases`, whose renewals bypass the Raft log.
+    ///
+    /// Each id comes with the index of the last log entry that had granted or renewed the lease
+    /// when the leader decided. If a later entry has renewed or replaced the lease, the index no
+    /// longer matches, and the lease survives.
+    pub(super) fn expire_unlogged(
+        &mut self,
+        leases: &[(LeaseId, u64)],
+        step: &mut EntryApplyContext<'_>,
+    ) -> Outcome {
+        for (id, logged_at) in leases {
+            if self.leases.get(*id).and_then(Lease::logged_at) == Some(*logged_at) {
+                self.leases.end_at(*id, 0);
+            }
+        }
+        self.expire(&step.author, step.turns);
+        Outcome::Ticked
+    }
+
+    /// Removes all keys of an ended lease at one revision, and returns their number.
+    fn remove_keys_of(&mut self, ended: &Lease, kind: EventKind, author: &Author) -> u64 {
+        let revision = self.revision + 1;
+        for key in &ended.keys {
+            self.remove_at(key.clone(), kind, revision, author);
+        }
+        let deleted = ended.keys.len() as u64;
+        self.revision += u64::from(deleted > 0);
+        deleted
+    }
+}
