@@ -24,7 +24,7 @@ RETIRED_TYPES+='|Seeker|Sighting|Teller|Thrift|Told|Touch|Trial|Visit|Voice|Way|
 RETIRED_FILES='ask|ballast|charge|chores|crowd|doubt|doubts|ending|gathering|guess|guesses|habits'
 RETIRED_FILES+='|handing|hold|holding|joining|knowledge|look|loss|news|obstacle|outlet|problem|prospect'
 RETIRED_FILES+='|pulse|seats|seeker|thrift|told|touch|trials|word'
-EXEMPT_FILES='common/src/(broadcast/doubt|cluster/joining)\.rs'
+EXEMPT_FILES='common/src/(modes/broadcast/doubt|cluster/joining)\.rs'
 
 offences=$(mktemp)
 trap 'rm -f "$offences"' EXIT

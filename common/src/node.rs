@@ -14,33 +14,25 @@ mod access_control;
 mod agents;
 mod backup;
 mod delegated_replies;
-mod explain;
 pub mod files;
 mod free_space;
 mod gossip_invitations;
 mod group_commit;
 mod host_facts;
 mod member_admission;
-mod member_survey;
 mod multi_mode_lists;
 mod probing;
-mod readiness;
-mod recovery_advice;
 mod replay;
-mod report;
 mod routing;
 mod secret_bootstrap;
 mod subprotocols;
-mod syncing;
+pub(crate) mod syncing;
 mod unsent_writes;
 mod unsupported_in_mode;
-mod voter_warnings;
 mod wait;
 mod watching;
-mod zones;
 
 pub use host_facts::HostFacts;
-pub use recovery_advice::Findings;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
 
@@ -56,20 +48,20 @@ use distdb_protocol::time::Time;
 use distdb_store::broadcast::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::broadcast::{self, BroadcastReplica};
-use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
 use crate::config::{Config, Policy};
+use crate::consensus::{self, Raft};
+use crate::modes::broadcast::{self, BroadcastReplica};
+use crate::modes::causal::{self, Causal};
+use crate::modes::raft::{self, RaftMode};
 use crate::node::access_control::OpenReadAccessTracker;
 use crate::node::probing::PeerProbeDriver;
 use crate::node::syncing::DiskSyncState;
 use crate::node::wait::ClientWaitConditions;
-use crate::protocol::held_effects::DurabilityRequirement;
-use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
-use crate::raft::{self, Raft};
-use crate::raft_mode::{self, RaftMode};
+use crate::step::held_effects::DurabilityRequirement;
+use crate::step::{self, Answer, Delegated, Effects, Protocol};
 use crate::storage::snapshot::Kind;
 use crate::storage::{Capacity, FreeSpace};
 use crate::watch::Watches;
@@ -82,7 +74,7 @@ const CLOCK_MAX: u64 = 1 << 53;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     Broadcast(broadcast::message::Message),
-    Raft(raft_mode::message::Message),
+    Raft(raft::message::Message),
     Causal(causal::message::Message),
     /// A SWIM-style probe for failure detection. Probes are sent only from cluster version 2 on.
     Probe(cluster::probing::Probe),
@@ -106,7 +98,7 @@ impl Message {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     Identity(Box<Identity>),
-    Raft(raft::record::Record),
+    Raft(consensus::record::Record),
     Causal(causal::record::Record),
 }
 
@@ -114,7 +106,7 @@ pub enum Record {
 /// shares its data with the node's live state.
 #[derive(Debug, Clone)]
 pub enum Snapshot {
-    Raft(Box<raft_mode::snapshot::Snapshot>),
+    Raft(Box<raft::snapshot::Snapshot>),
     Causal(Box<distdb_store::causal::Snapshot>),
 }
 
@@ -129,10 +121,10 @@ impl Snapshot {
 }
 
 /// An event that the driver passes to a node, such as a request, a message or a timer tick.
-pub type Input = protocol::Input<Message, Snapshot>;
+pub type Input = step::Input<Message, Snapshot>;
 
 /// Work that a node asks its driver to do, such as writing a snapshot.
-pub type Task = protocol::Task<Snapshot>;
+pub type Task = step::Task<Snapshot>;
 
 /// A node's persistent identity, with the members of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,8 +157,8 @@ pub struct Found {
     pub identity: Option<Identity>,
     /// The newest snapshot of raft mode. `records` has the log records after that snapshot, and
     /// possibly some from before it.
-    pub snapshot: Option<raft_mode::snapshot::Snapshot>,
-    pub records: Vec<raft::record::Record>,
+    pub snapshot: Option<raft::snapshot::Snapshot>,
+    pub records: Vec<consensus::record::Record>,
     /// The newest snapshot of causal mode. `causal_records` has the log records after that
     /// snapshot, and possibly some from before it.
     pub causal_snapshot: Option<distdb_store::causal::Snapshot>,
@@ -179,7 +171,7 @@ pub struct Found {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     #[error(transparent)]
-    Raft(#[from] raft::RecoverError),
+    Raft(#[from] consensus::RecoverError),
     #[error(transparent)]
     Causal(#[from] causal::RecoverError),
 }
@@ -188,21 +180,21 @@ pub enum RecoverError {
 /// condition.
 #[derive(Debug)]
 pub struct Node {
-    config: Config,
+    pub(crate) config: Config,
     founder: bool,
     /// How long a member must be absent before a node with the cluster secret may take its name.
     replace_after: Duration,
-    membership: Membership,
+    pub(crate) membership: Membership,
     /// The SWIM-style failure detector. It is `None` while the cluster uses heartbeats between all
     /// pairs of members instead.
     probing: Option<PeerProbeDriver>,
-    broadcast: BroadcastReplica,
+    pub(crate) broadcast: BroadcastReplica,
     /// The Raft-replicated part of this node. `None` until the node has joined a cluster, and
     /// always in a cluster that was created in broadcast mode.
-    raft_mode: Option<RaftMode>,
+    pub(crate) raft_mode: Option<RaftMode>,
     /// The part of this node that serves keys in causal mode. It exists only together with
     /// `raft_mode`, because Raft decides who the members are, and which keys are causal.
-    causal: Option<Causal>,
+    pub(crate) causal: Option<Causal>,
     /// The last reading of the wall clock, as `(monotonic time, Unix time in milliseconds)`.
     ///
     /// `raft_mode` and `causal` need the time too, but are created only when the node joins a
@@ -315,10 +307,10 @@ impl Node {
             Input::Stop => self.on_stop(now, effects),
             Input::SnapshotReceived(Snapshot::Causal(_)) => {} // Causal snapshots are never sent.
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {
-                self.step_raft_mode(now, protocol::Input::SnapshotReceived(snapshot), effects);
+                self.step_raft_mode(now, step::Input::SnapshotReceived(snapshot), effects);
             }
             Input::Verified { node, outcome } if self.raft_mode.is_some() => {
-                self.step_raft_mode(now, protocol::Input::Verified { node, outcome }, effects);
+                self.step_raft_mode(now, step::Input::Verified { node, outcome }, effects);
             }
             Input::Abandoned(request) => {
                 self.watches.forget(request);
@@ -558,10 +550,10 @@ impl Node {
         self.disconnect_removed(now, effects);
         self.expel_unknown(now, effects);
         self.probe_if_due(now, effects);
-        self.step_broadcast(now, protocol::Input::Tick, effects);
-        self.step_raft_mode(now, protocol::Input::Tick, effects);
+        self.step_broadcast(now, step::Input::Tick, effects);
+        self.step_raft_mode(now, step::Input::Tick, effects);
         self.answer_mode_change(effects);
-        self.step_causal(now, protocol::Input::Tick, effects);
+        self.step_causal(now, step::Input::Tick, effects);
         self.send_watch_progress(now, effects);
     }
 
@@ -577,11 +569,11 @@ impl Node {
             effects.disconnect(peer);
             return;
         }
-        self.step_broadcast(now, protocol::Input::PeerUp(hello.clone()), effects);
+        self.step_broadcast(now, step::Input::PeerUp(hello.clone()), effects);
         if self.is_connected(peer) {
             self.probe_new_peer(now, &hello);
-            self.step_raft_mode(now, protocol::Input::PeerUp(hello.clone()), effects);
-            self.step_causal(now, protocol::Input::PeerUp(hello), effects);
+            self.step_raft_mode(now, step::Input::PeerUp(hello.clone()), effects);
+            self.step_causal(now, step::Input::PeerUp(hello), effects);
         }
     }
 

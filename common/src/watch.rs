@@ -37,7 +37,7 @@ use distdb_protocol::time::{Time, Timers};
 use distdb_store::kv::history::{Event, History};
 use distdb_store::kv::store::Item;
 
-use crate::protocol::{Answer, Change, RequestId};
+use crate::step::{Answer, Change, RequestId};
 use crate::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
 pub use crate::watch::groups::LIVE_BYTES_MAX;
 use crate::watch::groups::{WatchFanOut, WatchFilter, WatchGroups};

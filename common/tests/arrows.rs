@@ -47,6 +47,7 @@ fn imports<'a>(text: &'a str, parent: &'a str) -> impl Iterator<Item = &'a str> 
 fn imports_point_down() {
     assert_imports_point_down("src", "lib", 200);
     assert_imports_point_down("protocol/src", "lib", 100);
+    assert_imports_point_down("store/src", "lib", 40);
 }
 
 #[test]
@@ -157,18 +158,43 @@ fn only_the_template_compiler_uses_the_machinery_of_minijinja() {
 }
 
 #[test]
+fn no_mode_imports_another() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/modes");
+    let mut all = Vec::new();
+    files(&root, &mut all);
+    for file in all {
+        let name = file.strip_prefix(&root).expect("it is below").to_string_lossy().into_owned();
+        let mode = name.split(['/', '.']).next().unwrap_or_default();
+        let text = fs::read_to_string(&file).expect("a source");
+        let other = imports(&text, "crate::modes::").find(|import| *import != mode);
+        assert_eq!(other, None, "{name} imports another mode");
+    }
+}
+
+/// The clients are rebuilt, and must be trusted, for whatever they depend on.
+#[test]
+fn only_the_daemon_and_the_tests_depend_on_the_core() {
+    let clients = ["client", "input", "protocol", "service", "store", "../distdbctl"];
+    for folder in clients.into_iter().chain(["../distdbd/dns", "../distdbd/gateway"]) {
+        let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join("Cargo.toml");
+        let text = fs::read_to_string(manifest).expect("a manifest");
+        assert!(!text.lines().any(|line| line.starts_with("common")), "{folder} depends on common");
+    }
+}
+
+#[test]
 fn no_parts_of_raft_mode_import_one_another() {
-    assert_no_circle("src/raft_mode", "crate::raft_mode::");
+    assert_no_circle("src/modes/raft", "crate::modes::raft::");
 }
 
 #[test]
 fn no_parts_of_causal_mode_import_one_another() {
-    assert_no_circle("src/causal", "crate::causal::");
+    assert_no_circle("src/modes/causal", "crate::modes::causal::");
     let folders =
         [("clients", 6), ("disk", 2), ("heartbeats", 0), ("replication", 2), ("transfer", 6)];
     for (name, arrows_min) in folders {
-        let folder = format!("src/causal/{name}");
-        assert_no_circle_among(arrows_min, &folder, &format!("crate::causal::{name}::"));
+        let folder = format!("src/modes/causal/{name}");
+        assert_no_circle_among(arrows_min, &folder, &format!("crate::modes::causal::{name}::"));
     }
 }
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};

@@ -23,10 +23,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::cluster::hello::Hello;
+use common::consensus::Raft;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
-use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
-use common::raft::Raft;
+use common::step::{Answer, Effects, Input, Protocol, RequestId};
 use common::storage::snapshot::Kind;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};

@@ -32,7 +32,7 @@ use std::fmt;
 
 use common::node::Node;
 use common::observe::Event;
-use common::protocol::Outbox;
+use common::step::Outbox;
 use distdb_protocol::clock::version::Version;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;

@@ -8,12 +8,12 @@ mod repair;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use common::broadcast::message::{self, Heartbeat, SyncChunk};
 use common::cluster::joining::Reception;
 use common::cluster::probing::{Probe, Rumor};
+use common::modes::broadcast::message::{self, Heartbeat, SyncChunk};
 use common::node::{Message, Snapshot};
 use common::observe::Event;
-use common::protocol::{Answer, Input};
+use common::step::{Answer, Input};
 use distdb_protocol::clock::version::Version;
 use distdb_protocol::identity::{Incarnation, NodeId, NodeName};
 use distdb_protocol::ops::keys::Selection;

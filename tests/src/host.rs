@@ -6,11 +6,11 @@ mod snapshots;
 use std::io;
 use std::time::Duration;
 
-use common::broadcast;
 use common::config::{Config, Keeping, Policy, Seating};
+use common::modes::broadcast;
 use common::node::files::Storage;
 use common::node::{Identity, Node, Record, Submitted};
-use common::protocol::{Effects, Input, Outbox, Protocol};
+use common::step::{Effects, Input, Outbox, Protocol};
 use common::storage::{Save, StorageError, is_full};
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use distdb_protocol::modes::Mode;

@@ -215,7 +215,7 @@ impl EnrolledFleet {
     }
 
     fn applied_index(&self, member: usize) -> u64 {
-        self.members.raft(member).map_or(0, common::raft::Raft::applied_index)
+        self.members.raft(member).map_or(0, common::consensus::Raft::applied_index)
     }
 
     fn pass(&mut self, beats: usize) {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::config::Seating;
-use common::node::Findings;
-use common::raft::Raft;
+use common::consensus::Raft;
+use common::diagnosis::Findings;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::admin::{Explain, OfMember, Seats};
 use distdb_protocol::ops::request::Request;

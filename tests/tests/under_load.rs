@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use common::config::Seating;
-use common::raft::Raft;
+use common::consensus::Raft;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::locks::{LeaseGrant, NamedLease};

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::broadcast::doubt::Doubt;
-use common::broadcast::message::{
-    self, ComparisonReport, Heard, Heartbeat, RepairChunk, RepairChunkId, RepairContent,
-    RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
-};
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
+use common::modes::broadcast::doubt::Doubt;
+use common::modes::broadcast::message::{
+    self, ComparisonReport, Heard, Heartbeat, RepairChunk, RepairChunkId, RepairContent,
+    RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
+};
 use common::node::Message;
 use common::peer::frame::{self, FrameError, Kind};
 use distdb_protocol::clock::version::Version;

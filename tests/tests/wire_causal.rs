@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use common::causal::message::{Ack, Beat, Message, SyncChunk};
-use common::causal::record::{Record, Step};
+use common::modes::causal::message::{Ack, Beat, Message, SyncChunk};
+use common::modes::causal::record::{Record, Step};
 use common::node::Message as NodeMessage;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;

@@ -2,7 +2,7 @@
 //! these bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
-use common::raft::log::{Entry, Payload};
+use common::consensus::log::{Entry, Payload};
 use distdb_protocol::access::Actor;
 use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use distdb_protocol::invitation::{Invitation, Verifier};

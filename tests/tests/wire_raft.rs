@@ -5,14 +5,14 @@ use bytes::Bytes;
 use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo};
 use common::cluster::joining::Refusal;
 use common::config::{Profile, VotingSettings};
-use common::node::Message as NodeMessage;
-use common::raft::configuration::Configuration;
-use common::raft::log::{Entry, Payload};
-use common::raft::message::{Append, Appended, HealthReport, Message, Relayed};
-use common::raft::record::{Record, Tail};
-use common::raft_mode::message::{
+use common::consensus::configuration::Configuration;
+use common::consensus::log::{Entry, Payload};
+use common::consensus::message::{Append, Appended, HealthReport, Message, Relayed};
+use common::consensus::record::{Record, Tail};
+use common::modes::raft::message::{
     Answered, Ask, LeasePoll, LeaseQuestion, LeaseRange, Message as ModeMessage, Newcomer,
 };
+use common::node::Message as NodeMessage;
 use common::storage::FreeSpace;
 use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use distdb_protocol::invitation::Ticket;
@@ -159,7 +159,7 @@ fn reports_keep_their_bytes_of_version_5() {
     assert_message(Message::AgedFailures { uptime: second, counts }, "010017 0100 01 07 02 0300");
     let impairments = json!({"is_disk_slow": true, "unreached": [NodeId(7)]});
     let impairments = serde_json::from_value(impairments).expect("it is valid");
-    let report = common::raft::message::HealthReport::SOUND;
+    let report = common::consensus::message::HealthReport::SOUND;
     assert_message(Message::ImpairedHealth(report, impairments), "010018 000000 01 0107");
 }
 

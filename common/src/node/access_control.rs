@@ -20,9 +20,9 @@ use distdb_protocol::ops::watching::{Events, WatchEvent, WatchLine};
 use distdb_protocol::time::Time;
 use distdb_store::kv::outcome::{Distrust, Refused};
 
+use crate::modes::raft::{RaftMode, refused};
 use crate::node::{HostFacts, Node};
-use crate::protocol::{Answer, Delegated, Effects, RequestId};
-use crate::raft_mode::{RaftMode, refused};
+use crate::step::{Answer, Delegated, Effects, RequestId};
 
 /// Tracks the unanswered reads and open watches of unprivileged users, so that their answers can be
 /// checked against the access rules that apply when they are sent.

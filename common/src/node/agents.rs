@@ -10,7 +10,7 @@ use distdb_protocol::time::{Time, millis};
 use distdb_store::kv::agents::{AgentEnrolRequest, Agents};
 
 use crate::node::{HostFacts, Node};
-use crate::protocol::Effects;
+use crate::step::Effects;
 
 /// The maximum number of agents that `explain` lists by name.
 const NAMED_MAX: usize = 100;
@@ -25,7 +25,7 @@ impl Node {
 
     /// Returns a warning for `explain` about the agents that have not enrolled again since the
     /// cluster was restored from a backup. Returns `None` if there are no such agents.
-    pub(super) fn awaited_agents(&self) -> Option<Fact> {
+    pub(crate) fn awaited_agents(&self) -> Option<Fact> {
         let (agents, now) = self.agents()?;
         let mut awaited = agents.awaited(now);
         let named =

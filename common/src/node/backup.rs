@@ -15,11 +15,12 @@ use distdb_store::kv::journal::Journal;
 use distdb_store::kv::revision_jump::{index_from, revision_after};
 use distdb_store::kv::state::State;
 
-use crate::causal::Causal;
 use crate::cluster::generation::RECOVERY_GAP;
+use crate::cluster::survey::{Knowledge, Survey};
+use crate::consensus::Raft;
+use crate::modes::causal::Causal;
+use crate::modes::raft::snapshot::Snapshot;
 use crate::node::Node;
-use crate::raft::Raft;
-use crate::raft_mode::snapshot::Snapshot;
 
 // A restore must skip more revisions than a recovery from a lost majority does. Suppose a backup is
 // taken, then the cluster is recovered, and later that backup is restored. With a smaller skip, the
@@ -86,11 +87,34 @@ impl Node {
         self.into_survivor_snapshot(0)
     }
 
+    /// Returns the snapshot with which this node continues as the only member of its cluster, as
+    /// [`Self::into_survivor`] does. It also marks as removed the members that this node knows only
+    /// from the other nodes' answers in `survey`.
+    pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
+        self.into_survivor_at(survey, 0)
+    }
+
+    /// Returns the snapshot with which this node restarts as a one-member cluster, after the
+    /// majority is lost. All other members that this node or `survey` knows are marked as removed.
+    ///
+    /// The new revision is derived from `unix_us`, the Unix time in microseconds, unless the clock
+    /// is obviously wrong. That puts the revision above those of earlier recoveries and restores.
+    #[doc(hidden)]
+    pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
+        let own = self.config.node;
+        let running = survey.running(&self.knowledge());
+        let named = survey.knowledge().flat_map(Knowledge::names).map(|(id, _)| id);
+        let mut snapshot = self.into_survivor_snapshot(unix_us)?;
+        snapshot.configuration =
+            snapshot.configuration.only(own, named.chain(running.into_keys()))?;
+        Some(snapshot)
+    }
+
     /// Builds a snapshot from which this node can restart as a one-member cluster, after the
     /// majority is lost (see [`Self::into_survivor`]). The revision and the log index jump ahead,
     /// to values derived from `unix_us`, the Unix time in microseconds. If that time is implausible
     /// or yields too low a value, they jump by at least `RECOVERY_GAP` instead.
-    pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
+    fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);
         let configuration = raft.configuration().only(self.config.node, others)?;

@@ -5,11 +5,11 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::Request;
 
+use crate::consensus::SendTiming;
+use crate::modes::raft::{BackgroundJob, RaftReplyPart, RaftReplyPartContent};
 use crate::node::Node;
-use crate::protocol::held_effects::DurabilityRequirement;
-use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
-use crate::raft::SendTiming;
-use crate::raft_mode::{BackgroundJob, RaftReplyPart, RaftReplyPartContent};
+use crate::step::held_effects::DurabilityRequirement;
+use crate::step::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the code that drives this

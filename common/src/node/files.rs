@@ -24,7 +24,7 @@
 //! overwritten in place, and the end of the log file is kept for votes. For everything else, the
 //! node requests space before it accepts the input ([`Storage::reserve`]), and so learns in time
 //! that the disk is full. Records that the node adds on its own never exceed the reserved space
-//! ([`Storage::reserved_bytes`]); see [`crate::protocol::allowance`].
+//! ([`Storage::reserved_bytes`]); see [`crate::step::allowance`].
 //!
 //! # The first start
 //!
@@ -46,8 +46,8 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use crate::consensus;
 use crate::node::Identity;
-use crate::raft;
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Capacity, Disk, FreeSpace, Needed, Owner, TEMPORARY};
@@ -76,7 +76,7 @@ pub struct Storage<D: Disk> {
     record_slot: Option<usize>,
     log: Option<Wal>,
     /// Raft's last saved term and vote, which every log frame repeats. `None` until Raft saves one.
-    vote: Option<raft::record::Record>,
+    vote: Option<consensus::record::Record>,
 }
 
 impl<D: Disk> Storage<D> {

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
+use crate::consensus::Raft;
+use crate::modes::causal::Causal;
+use crate::modes::raft::RaftMode;
 use crate::node::Node;
 use crate::node::files::Storage;
-use crate::protocol::allowance::BatchLogSpaceBudget;
-use crate::protocol::{Effects, Input, Protocol};
-use crate::raft::Raft;
-use crate::raft_mode::RaftMode;
+use crate::step::allowance::BatchLogSpaceBudget;
+use crate::step::{Effects, Input, Protocol};
 use crate::storage::{Disk, FreeSpace};
 
 /// How long a measurement of the disk's capacity is reused.

@@ -14,9 +14,9 @@ use distdb_store::kv::secrets;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
+use crate::modes::raft::refused;
 use crate::node::Node;
-use crate::protocol::{Effects, ReplyFacts};
-use crate::raft_mode::refused;
+use crate::step::{Effects, ReplyFacts};
 
 impl Node {
     /// Returns the invitations that this node knows: from Raft's state, or from gossip if the

@@ -61,7 +61,7 @@ impl HostFacts {
 
     /// Builds the `explain` fact for `peer` from its description `is`. If the peer is not `ok`, the
     /// error of its link is appended.
-    pub(super) fn peer_fact(&self, peer: &PeerStatus, (is, ok): (String, bool)) -> Fact {
+    pub(crate) fn peer_fact(&self, peer: &PeerStatus, (is, ok): (String, bool)) -> Fact {
         let is = match self.link_errors.get(&peer.name).filter(|_| !ok) {
             Some(error) => format!("{is}: {error}"),
             None => is,

@@ -9,16 +9,16 @@ use distdb_protocol::identity::{Keys, NodeId, NodeName};
 use distdb_protocol::invitation::{Denial, Ticket};
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
 use crate::cluster::capacity;
 use crate::cluster::hello::{Hello, HelloError, Relation};
 use crate::cluster::joining::{Reception, Refusal, Welcome};
+use crate::modes::causal::Causal;
+use crate::modes::raft::RaftMode;
+use crate::modes::raft::message::Newcomer;
 use crate::node::Node;
 use crate::observe::Event;
-use crate::protocol::held_effects::DurabilityRequirement;
-use crate::protocol::{Effects, Input, Task};
-use crate::raft_mode::RaftMode;
-use crate::raft_mode::message::Newcomer;
+use crate::step::held_effects::DurabilityRequirement;
+use crate::step::{Effects, Input, Task};
 
 impl Node {
     /// Returns whether `node` is a member, a removed member or a stranger. A new member counts as

@@ -9,7 +9,7 @@ use distdb_protocol::ops::reply::{Header, Item, List, Reply, Served};
 use distdb_store::kv::page::{LIST_BYTES_MAX, line_bytes};
 
 use crate::node::Node;
-use crate::protocol::Answer;
+use crate::step::Answer;
 
 /// The retry delay that a client is given if this node has not yet received all causal writes that
 /// the client's session has seen.

@@ -10,15 +10,16 @@ use std::time::Duration;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
 use crate::cluster::hello::Hello;
 use crate::cluster::probing::{
     HEARTBEAT_MEMBERS_MAX, InboundPeerTrafficKind, OutgoingProbe, Probe, Prober, VERSION,
 };
+use crate::consensus;
+use crate::modes::broadcast;
+use crate::modes::causal::{self, Causal};
+use crate::modes::raft::{self, RaftMode};
 use crate::node::{Message, Node};
-use crate::protocol::{Effects, Recipients};
-use crate::raft_mode::RaftMode;
-use crate::{broadcast, causal, raft, raft_mode};
+use crate::step::{Effects, Recipients};
 
 /// A disk whose syncs take at least this long is reported as slow by `explain`. Liveness probes
 /// carry a node's sync time. When that time crosses this threshold, the node probes all peers so
@@ -112,7 +113,7 @@ impl Node {
     }
 
     /// Returns whether `member` has reported that it does not hear this node.
-    pub(super) fn is_deaf(&self, member: NodeId) -> bool {
+    pub(crate) fn is_deaf(&self, member: NodeId) -> bool {
         self.probing.as_ref().is_some_and(|probing| probing.prober.is_deaf(member))
     }
 
@@ -209,7 +210,7 @@ impl Node {
 pub(super) fn traffic_of(message: &Message) -> InboundPeerTrafficKind {
     match message {
         Message::Probe(_)
-        | Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Health(_)))
+        | Message::Raft(raft::message::Message::Raft(consensus::message::Message::Health(_)))
         | Message::Broadcast(
             broadcast::message::Message::Heartbeat(_) | broadcast::message::Message::Compare(..),
         )

@@ -5,10 +5,10 @@
 //! then reads it again, and drops each record after applying it.
 
 use crate::config::Config;
+use crate::modes::{causal, raft};
 use crate::node::files::{Scanned, Storage};
 use crate::node::{Identity, Node, RecoverError};
 use crate::storage::{Disk, StorageError};
-use crate::{causal, raft_mode};
 
 /// The reason why a node can't restart from its files.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ impl Node {
         // entries.
         let keeps_log = config.is_traced || is_log_needed(known, storage)?;
         let mut raft_mode =
-            raft_mode::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);
+            raft::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);
         let mut causal = causal::CausalLogReplay::new(config.clone(), causal_snapshot);
         storage.read_records(|of_raft, of_causal| {
             if let Some(record) = of_raft {

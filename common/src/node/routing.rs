@@ -12,13 +12,12 @@ use distdb_protocol::ops::served::NodeLocalRequest;
 use distdb_protocol::ops::watching::EventKinds;
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
-use crate::node::Node;
-use crate::node::host_facts::HostFacts;
+use crate::modes::causal::Causal;
+use crate::modes::raft::{self, RaftMode};
 use crate::node::unsupported_in_mode::{check_key_is_text, check_once, check_value_length};
-use crate::protocol::held_effects::DurabilityRequirement;
-use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
-use crate::raft_mode::{self, RaftMode};
+use crate::node::{HostFacts, Node};
+use crate::step::held_effects::DurabilityRequirement;
+use crate::step::{Answer, Effects, Input, ReplyFacts, RequestId};
 
 impl Node {
     pub(super) fn on_request(
@@ -236,13 +235,13 @@ impl Node {
             return Ok(());
         }
         if self.has_local_keys(prefix) {
-            return Err(raft_mode::has_keys(self.config.name.as_str()));
+            return Err(raft::has_keys(self.config.name.as_str()));
         }
         let is_away = |member| member != self.config.node && !self.is_connected(member);
         let away =
             raft_mode.raft().configuration().members().filter(|(member, _)| is_away(*member));
         let away: Vec<_> = away.map(|(_, member)| member.name.to_string()).collect();
-        if away.is_empty() { Ok(()) } else { Err(raft_mode::awaits(prefix, &away)) }
+        if away.is_empty() { Ok(()) } else { Err(raft::awaits(prefix, &away)) }
     }
 
     /// Returns whether changing the replication mode of `prefix` would affect any key that this

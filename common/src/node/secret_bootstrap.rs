@@ -11,7 +11,7 @@ use distdb_store::kv::command::Command;
 use crate::cluster::forming::{SECRETS_VERSION, Step};
 use crate::cluster::joining::Refusal;
 use crate::node::Node;
-use crate::protocol::Effects;
+use crate::step::Effects;
 
 impl Node {
     /// Sets how long a member must be absent before a node with the cluster secret may take its

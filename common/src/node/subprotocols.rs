@@ -8,14 +8,14 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::term::Term;
 use distdb_protocol::time::Time;
 
-use crate::broadcast::{self, Broadcast, ReplicaWithMembership};
-use crate::causal::{self, Causal};
 use crate::cluster::membership::Membership;
+use crate::consensus;
+use crate::modes::broadcast::{self, Broadcast, ReplicaWithMembership};
+use crate::modes::causal::{self, Causal};
+use crate::modes::raft::{self, RaftMode};
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
-use crate::protocol::held_effects::DurabilityRequirement;
-use crate::protocol::{Change, Effects, Input, Protocol};
-use crate::raft;
-use crate::raft_mode::{self, RaftMode};
+use crate::step::held_effects::DurabilityRequirement;
+use crate::step::{Change, Effects, Input, Protocol};
 use crate::watch::newest::Holder;
 
 impl Node {
@@ -50,7 +50,7 @@ impl Node {
             }
             // Drop a forwarded request to join if it would take the name of a member that has not
             // been absent for long enough. The joining node will retry.
-            Message::Raft(raft_mode::message::Message::Join(newcomer))
+            Message::Raft(raft::message::Message::Join(newcomer))
                 if self
                     .check_name_takeover(now, (newcomer.node, &newcomer.name), newcomer.ticket)
                     .is_err() => {}
@@ -134,7 +134,7 @@ impl Node {
     pub(super) fn step_raft_mode(
         &mut self,
         now: Time,
-        input: Input<raft_mode::message::Message, Box<raft_mode::snapshot::Snapshot>>,
+        input: Input<raft::message::Message, Box<raft::snapshot::Snapshot>>,
         effects: &mut Effects<Self>,
     ) {
         self.with_raft_mode(effects, |raft_mode, inner| raft_mode.step(now, input, inner));
@@ -230,6 +230,6 @@ impl Node {
 fn is_notice_of_removal(message: &Message) -> bool {
     matches!(
         message,
-        Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Removed))
+        Message::Raft(raft::message::Message::Raft(consensus::message::Message::Removed))
     )
 }

@@ -24,14 +24,14 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::status::Check;
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
+use crate::consensus::{HANG_TIME, Raft};
+use crate::modes::causal::Causal;
 use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
-use crate::protocol::held_effects::{
+use crate::step::held_effects::{
     AwaitedSyncGroup, DurabilityRequirement, EffectsAwaitingSync, FlushSaveMode,
 };
-use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
-use crate::raft::{HANG_TIME, Raft};
+use crate::step::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::storage::Save;
 
 /// How long after its end a sync still counts as evidence of the disk's speed.
@@ -185,7 +185,7 @@ impl Node {
     }
 
     /// Returns a failed check if this node's disk hangs, and `check` otherwise.
-    pub(super) fn fail_if_disk_hangs(&self, now: Time, check: Check) -> Check {
+    pub(crate) fn fail_if_disk_hangs(&self, now: Time, check: Check) -> Check {
         let own = hang_warning(&self.config.name, self.syncing_for(now));
         own.map_or(check, |reason| Check { ok: false, reason })
     }
@@ -199,7 +199,7 @@ impl Node {
 
 /// Returns a warning that the disk of the member `name` hangs, if its running sync has `waited` for
 /// at least [`HANG_TIME`].
-pub(super) fn hang_warning(name: &NodeName, waited: Duration) -> Option<String> {
+pub(crate) fn hang_warning(name: &NodeName, waited: Duration) -> Option<String> {
     let seconds = waited.as_secs();
     (waited >= HANG_TIME).then(|| format!("{name} has been waiting for its disk for {seconds} s"))
 }

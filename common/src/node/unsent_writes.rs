@@ -4,7 +4,7 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::Time;
 
-use crate::causal::Causal;
+use crate::modes::causal::Causal;
 use crate::node::Node;
 
 impl Node {
@@ -39,7 +39,7 @@ impl Node {
 
     /// Describes each connected member, including this node, that has the only copy of writes in
     /// causal mode which should have reached another member by now.
-    pub(super) fn members_with_unsent_writes(&self, now: Time) -> impl Iterator<Item = String> {
+    pub(crate) fn members_with_unsent_writes(&self, now: Time) -> impl Iterator<Item = String> {
         let members = self.causal.iter().flat_map(move |causal| causal.overdue_members(now));
         members.map(|(name, writes)| describe_unsent(name.as_str(), writes))
     }

@@ -11,7 +11,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::view::{Action, KeyAccess, Keys};
 
-use crate::causal::Causal;
+use crate::modes::causal::Causal;
 use crate::node::Node;
 
 impl Node {
@@ -39,7 +39,7 @@ impl Node {
 
     /// Returns the mode that serves a write of `key`. Fails if the key is in causal or broadcast
     /// mode, and a change of its mode is pending.
-    pub(super) fn mode_to_write(&self, key: &Key) -> Result<Mode, Failure> {
+    pub(crate) fn mode_to_write(&self, key: &Key) -> Result<Mode, Failure> {
         let mode = self.mode_of(key.as_str())?;
         if let Some(raft_mode) = &self.raft_mode {
             raft_mode.state().modes.check_open(key.as_str())?;
@@ -180,7 +180,7 @@ impl Node {
 
     /// Returns this node's causal-mode replica, or fails with `not_ready` if it has none. For
     /// example, a cluster that was created in broadcast mode has no causal mode.
-    pub(super) fn require_causal(&self) -> Result<&Causal, Failure> {
+    pub(crate) fn require_causal(&self) -> Result<&Causal, Failure> {
         self.causal.as_ref().ok_or_else(|| {
             let message = format!("{} does not serve keys in causal mode", self.config.name);
             Failure::new(ErrorCode::NotReady, message)
@@ -188,7 +188,7 @@ impl Node {
     }
 
     /// Fails if there may be keys in causal mode, and this node is not ready to serve them.
-    pub(super) fn check_causal(&self) -> Result<(), Failure> {
+    pub(crate) fn check_causal(&self) -> Result<(), Failure> {
         if self.has_causal_keys() { self.require_causal()?.check_ready() } else { Ok(()) }
     }
 }
@@ -266,10 +266,10 @@ pub(super) mod tests {
     use distdb_protocol::value::Value;
 
     use super::*;
-    use crate::broadcast;
     use crate::config::{Config, Keeping};
+    use crate::modes::broadcast;
     use crate::node::{Found, Identity, Record};
-    use crate::protocol::{Answer, Effects, Input, Protocol, RequestId};
+    use crate::step::{Answer, Effects, Input, Protocol, RequestId};
     use crate::storage::Save;
 
     /// Storage that ignores everything.

@@ -18,11 +18,11 @@ use distdb_protocol::ops::status::PeerState;
 use distdb_protocol::time::Time;
 use distdb_store::kv::state::State;
 
-use crate::causal::Causal;
+use crate::modes::causal::Causal;
+use crate::modes::raft::RaftMode;
 use crate::node::Node;
-use crate::protocol::waiting_requests::WaitingRequests;
-use crate::protocol::{Answer, Effects, RequestId};
-use crate::raft_mode::RaftMode;
+use crate::step::waiting_requests::WaitingRequests;
+use crate::step::{Answer, Effects, RequestId};
 use crate::watch::is_jump;
 
 /// The waiting clients and their conditions.
@@ -317,18 +317,18 @@ impl Node {
     }
 
     /// Returns whether any key may be in broadcast mode.
-    pub(super) fn has_broadcast_keys(&self) -> bool {
+    pub(crate) fn has_broadcast_keys(&self) -> bool {
         let of_broadcast = |raft_mode: &RaftMode| raft_mode.state().modes.has(Mode::Broadcast);
         self.raft_mode.as_ref().is_none_or(of_broadcast)
     }
 
     /// Returns whether any key may be in raft mode.
-    pub(super) fn uses_raft_mode(&self) -> bool {
+    pub(crate) fn uses_raft_mode(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Raft))
     }
 
     /// Returns whether any key may be in causal mode.
-    pub(super) fn has_causal_keys(&self) -> bool {
+    pub(crate) fn has_causal_keys(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Causal))
     }
 

@@ -11,10 +11,10 @@ use distdb_protocol::ops::{Id, admin};
 use distdb_protocol::time::Time;
 use distdb_store::kv::history::compacted;
 
+use crate::modes::raft::refused;
 use crate::node::Node;
-use crate::protocol::held_effects::{AwaitedSyncGroup, DurabilityRequirement};
-use crate::protocol::{Answer, Effects, RequestId};
-use crate::raft_mode::refused;
+use crate::step::held_effects::{AwaitedSyncGroup, DurabilityRequirement};
+use crate::step::{Answer, Effects, RequestId};
 use crate::watch::Watch;
 
 impl Node {

@@ -14,6 +14,6 @@ pub enum Readiness {
     /// from. It breaks the tie by starting to serve first, because it has the lowest id.
     Founded,
     /// No ready member was found in time to copy keys from. The node serves with the keys that it
-    /// has, and may lack some that an absent member holds. See [`crate::broadcast::doubt`].
+    /// has, and may lack some that an absent member holds. See [`crate::modes::broadcast::doubt`].
     FoundedInDoubt,
 }

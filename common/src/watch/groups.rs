@@ -9,8 +9,7 @@ use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
 
-use crate::protocol::Change;
-use crate::protocol::RequestId;
+use crate::step::{Change, RequestId};
 use crate::watch::OpenWatch;
 
 /// The most changes that an up-to-date watch is sent at once. If more arrive, the watch falls

@@ -8,8 +8,7 @@ use distdb_protocol::ops::watching::Piece;
 use distdb_store::kv::history::History;
 use distdb_store::kv::state::State;
 
-use crate::protocol::Change;
-use crate::protocol::{Answer, RequestId};
+use crate::step::{Answer, Change, RequestId};
 use crate::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
 use crate::watch::newest::UnsentWatchKeyQueue;
 use crate::watch::{OpenWatch, Watches, metas_of};

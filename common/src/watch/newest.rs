@@ -18,8 +18,7 @@ use distdb_protocol::sizes::{
 };
 use distdb_protocol::value::Value;
 
-use crate::protocol::Change;
-use crate::protocol::{Answer, RequestId};
+use crate::step::{Answer, Change, RequestId};
 use crate::watch::Watches;
 use crate::watch::groups::{LIVE_BYTES_MAX, LIVE_EVENTS_MAX};
 use crate::watch::lagging::{CATCH_UP_BYTES, CATCH_UP_EVENTS};

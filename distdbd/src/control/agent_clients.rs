@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::protocol::Answer;
+use common::step::Answer;
 use distdb_protocol::access::{Actor, ROLE, User};
 use distdb_protocol::identity::{NodeName, PublicKey};
 use distdb_protocol::ops::agents::AGENT;

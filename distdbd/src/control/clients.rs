@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::protocol::{Answer, RequestId};
+use common::step::{Answer, RequestId};
 use common::watch::newest::UNREAD_LINES_MAX;
 use distdb_protocol::access::User;
 use distdb_protocol::ops::Id;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::access::User;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::protocol::Group;
+use common::step::Group;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::disk::{DataDir, is_missing};

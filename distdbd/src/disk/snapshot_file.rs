@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::raft_mode::snapshot::Snapshot;
+use common::modes::raft::snapshot::Snapshot;
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
 

@@ -162,8 +162,8 @@ fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> Snapsho
 
 #[cfg(test)]
 mod tests {
-    use common::raft::configuration::Configuration;
-    use common::raft_mode;
+    use common::consensus::configuration::Configuration;
+    use common::modes::raft;
     use distdb_protocol::clock::VectorClock;
     use distdb_protocol::identity::{ClusterId, NodeId};
     use distdb_protocol::modes::Mode;
@@ -178,7 +178,7 @@ mod tests {
         let configuration =
             Configuration::alone(NodeId(2), "node2".parse().expect("a name"), Default::default());
         let state = State::new(Mode::Raft);
-        Snapshot::Raft(Box::new(raft_mode::snapshot::Snapshot { last, configuration, state }))
+        Snapshot::Raft(Box::new(raft::snapshot::Snapshot { last, configuration, state }))
     }
 
     fn causal(position: u64) -> Snapshot {

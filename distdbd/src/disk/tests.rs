@@ -1,13 +1,13 @@
 use std::os::unix::fs::PermissionsExt;
 use std::thread;
 
-use common::broadcast;
+use common::consensus::configuration::Configuration;
+use common::consensus::log::{Entry, Payload};
+use common::consensus::record::{self, Tail};
+use common::modes::broadcast;
+use common::modes::raft::snapshot::Snapshot;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
-use common::raft::configuration::Configuration;
-use common::raft::log::{Entry, Payload};
-use common::raft::record::{self, Tail};
-use common::raft_mode::snapshot::Snapshot;
 use common::storage::snapshot::{Kind, SnapshotError};
 use common::storage::{Owner, Save, TEMPORARY, is_full};
 use distdb_protocol::identity::{ClusterId, NodeId};

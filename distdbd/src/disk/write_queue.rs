@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use common::protocol::Group;
+use common::step::Group;
 use common::storage::snapshot::Kind;
 use common::storage::{Disk, Needed};
 

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use common::consensus::Raft;
 use common::node::Node;
-use common::protocol::{Answer, Effects, RequestId};
-use common::raft::Raft;
+use common::step::{Answer, Effects, RequestId};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;

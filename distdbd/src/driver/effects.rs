@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use common::cluster::joining::Reception;
 use common::node::{Node, Snapshot, Submitted, Task};
-use common::protocol::{
+use common::step::{
     Answer, Delegated, Effects, Group, Input, Outbox, Protocol, ReplyFacts, RequestId,
 };
 use distdb_protocol::identity::NodeId;

@@ -4,7 +4,7 @@
 //! no effect, and a machine with little memory may run out of it.
 
 use common::cluster::greeting::StorageLimits;
-use common::raft::Raft;
+use common::consensus::Raft;
 
 use crate::driver::Driver;
 

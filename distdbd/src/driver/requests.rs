@@ -9,7 +9,7 @@ pub(crate) mod invite;
 pub(crate) mod login_throttle;
 
 use common::node::Node;
-use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
+use common::step::{Answer, Effects, Input, Protocol, RequestId};
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::metrics::Metrics;
 use distdb_protocol::ops::reply::Reply;

@@ -12,7 +12,7 @@
 use std::io;
 
 use common::node::{HostFacts, Node, Record};
-use common::protocol::{Effects, Input, Protocol};
+use common::step::{Effects, Input, Protocol};
 use common::storage::Save;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::modes::Mode;

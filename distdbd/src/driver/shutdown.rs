@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use common::consensus::{Raft, Standing};
 use common::node::Node;
-use common::protocol::{Answer, Effects, Input, Protocol};
-use common::raft::{Raft, Standing};
+use common::step::{Answer, Effects, Input, Protocol};
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::condition::Condition::{Leader, Members, Synced};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};

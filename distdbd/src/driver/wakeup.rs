@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use common::protocol::Protocol;
+use common::step::Protocol;
 use distdb_protocol::time::Time;
 use distdb_service::server::ShutdownSignals;
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use common::cluster::hello::{Hello, HelloError, Purpose, Refused};
 use common::cluster::members::{MEMBERS_MAX, Member};
 use common::cluster::survey::{Knowledge, Response, Survey};
 use common::peer::frame::Kind;
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::ops::admin::Explain;
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -319,8 +319,8 @@ mod tests {
     use std::path::Path;
     use std::thread;
 
-    use common::raft::configuration::Configuration;
-    use common::raft_mode::snapshot::Snapshot;
+    use common::consensus::configuration::Configuration;
+    use common::modes::raft::snapshot::Snapshot;
     use distdb_protocol::identity::{ClusterId, NodeName};
     use distdb_protocol::key::Key;
     use distdb_protocol::modes::Mode;

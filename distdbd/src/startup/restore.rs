@@ -5,10 +5,10 @@ use std::io::{self, BufReader};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
+use common::consensus::configuration::Configuration;
+use common::modes::raft;
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
-use common::raft::configuration::Configuration;
-use common::raft_mode;
 use common::storage::{Owner, Save};
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::term::{EntryId, Index, Term};
@@ -215,7 +215,7 @@ fn write_data_dir(
         let configuration =
             Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
                 .with_seats(args.seats.into());
-        let raft = raft_mode::snapshot::Snapshot { last, configuration, state };
+        let raft = raft::snapshot::Snapshot { last, configuration, state };
         let sync = args.fsync == FsyncMode::Always;
         snapshot_file::write(path, owner, &raft, sync).map_err(failed)?;
         snapshot_file::write(path, owner, &std::mem::take(&mut contents.causal), sync)

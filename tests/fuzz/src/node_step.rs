@@ -10,10 +10,10 @@ use std::time::Duration;
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
+use common::modes::raft;
 use common::node::{Message, Node, Snapshot, Task};
 use common::peer::frame;
-use common::protocol::{Answer, Group, Input, Outbox, Protocol, RequestId};
-use common::raft_mode;
+use common::step::{Answer, Group, Input, Outbox, Protocol, RequestId};
 use common::storage::snapshot::Content;
 use distdb_protocol::access::{Actor, User};
 use distdb_protocol::identity::{ClusterId, Incarnation, InvitationId, NodeId};
@@ -196,7 +196,7 @@ impl Life {
         }
         frames.extend(sealed::snapshot_end(source.byte().into()));
         let has_log = self.node().raft().is_some() && self.node().is_identity_durable();
-        if has_log && raft_mode::snapshot::Snapshot::read(&mut frames.as_slice()).is_ok() {
+        if has_log && raft::snapshot::Snapshot::read(&mut frames.as_slice()).is_ok() {
             let snapshot = self.host.receive_snapshot(&frames).expect("it was just read");
             self.inbox.push(Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
         }

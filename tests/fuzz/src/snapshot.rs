@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use common::broadcast;
 use common::config::{Config, Keeping};
+use common::modes::{broadcast, causal, raft};
 use common::node::{Found, Identity, Node, Snapshot};
-use common::protocol::{Effects, Input, Protocol};
+use common::step::{Effects, Input, Protocol};
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
-use common::{causal, raft_mode};
 use distdb_protocol::identity::{ClusterId, NodeId};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::time::Time;
@@ -37,7 +36,7 @@ pub fn run(bytes: &[u8]) {
         frames.extend(sealed::snapshot_frame(source.take(length)));
     }
     if kind & 1 == 0 {
-        if let Some(snapshot) = ended::<raft_mode::snapshot::Snapshot>(&frames) {
+        if let Some(snapshot) = ended::<raft::snapshot::Snapshot>(&frames) {
             recover(Found { snapshot: Some(snapshot.clone()), ..Found::default() });
             receive(snapshot);
         }
@@ -53,7 +52,7 @@ fn raw(bytes: &[u8]) {
     for kind in Kind::ALL {
         let _ = kind.check_header(&mut &*bytes, owner);
     }
-    let _ = read::<raft_mode::snapshot::Snapshot>(bytes);
+    let _ = read::<raft::snapshot::Snapshot>(bytes);
     let _ = read::<distdb_store::causal::Snapshot>(bytes);
 }
 
@@ -117,7 +116,7 @@ fn recover(found: Found) -> Option<Node> {
 }
 
 /// A node that gets it from another.
-fn receive(snapshot: raft_mode::snapshot::Snapshot) {
+fn receive(snapshot: raft::snapshot::Snapshot) {
     let mut node = recover(Found::default()).expect("nothing contradicts itself");
     live(&mut node, Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
 }

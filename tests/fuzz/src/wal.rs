@@ -10,14 +10,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::causal::record::Step;
 use common::config::{Config, Keeping};
+use common::consensus;
+use common::consensus::log::{Entry, Payload};
+use common::consensus::record::Tail;
+use common::modes::causal::record::Step;
+use common::modes::{broadcast, causal};
 use common::node::files::Storage;
 use common::node::{Found, Identity, Node, Record};
-use common::raft::log::{Entry, Payload};
-use common::raft::record::Tail;
 use common::storage::{Disk, Save, StorageError};
-use common::{broadcast, causal, raft};
 use distdb_protocol::clock::Dot;
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::key::Key;
@@ -113,7 +114,12 @@ impl History {
     fn record(&self, tail: Option<Tail>) -> Record {
         let voted_for = Some(NodeId(self.term));
         let commit_index = Index(self.commit_index);
-        Record::Raft(raft::record::Record { term: Term(self.term), voted_for, commit_index, tail })
+        Record::Raft(consensus::record::Record {
+            term: Term(self.term),
+            voted_for,
+            commit_index,
+            tail,
+        })
     }
 
     fn causal(&mut self, source: &mut Source<'_>) -> Record {

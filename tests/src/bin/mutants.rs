@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! A line that says what is wrong.
-//! file: common/src/raft/election.rs
+//! file: common/src/consensus/election.rs
 //! caught by: sim 400 one leader a term
 //! trace: raft 40
 //! ---
@@ -15,7 +15,7 @@
 //!
 //! `sim N PROPERTY` runs up to N seeds of raft mode in the simulator, and `causal` and `broadcast`
 //! do so for the other modes; one seed must violate the property. `test NAME` runs the unit test
-//! with that name in `common`, or here if it names a module; `cli NAME` and `daemon NAME` run one
+//! with that name in `common` or its store, or here if it names a module; `cli NAME` and `daemon NAME` run one
 //! of those programs, and `real FILE::NAME` runs a test with real daemons. `live FLAGS` starts
 //! three real daemons, and `distdbctl check FLAGS` must fail in one of a few runs. `trace LAB N`
 //! validates the traces of N seeds with TLC; it may also be given as an additional line.
@@ -273,7 +273,7 @@ impl MutantCheck {
             Self::Test(name) if name.contains("::") => {
                 test(tree, &["-p", "tests", "--test", "all"], name)
             }
-            Self::Test(name) => test(tree, &["-p", "common", "--lib"], name),
+            Self::Test(name) => test(tree, &["-p", "common", "-p", "distdb-store", "--lib"], name),
             Self::ProgramTest { program, name } => {
                 test(tree, &["-p", program, "--bin", program], name)
             }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use common::protocol::{Input, RequestId};
+use common::step::{Input, RequestId};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::request::Request;
 

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use answers::CausalAnswersCheck;
 use common::node::{Node, Record};
 use common::observe::{CausalEvent, Event};
-use common::protocol::{Input, Outbox};
+use common::step::{Input, Outbox};
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::NodeId;
 use distdb_store::check::Violation;

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message::{self, RepairChunk, RepairContent, RepairMessage, SyncChunk};
+use common::modes::broadcast::message::{
+    self, RepairChunk, RepairContent, RepairMessage, SyncChunk,
+};
 use common::node::Message;
 use common::observe::Event;
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::clock::version::Version;
 use distdb_protocol::identity::{Incarnation, NodeId};
 use distdb_protocol::key::Key;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::protocol::{Answer, Input};
+use common::step::{Answer, Input};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes::join;
 use distdb_protocol::ops::keys::{Delete, Put, Selection};

@@ -1,15 +1,15 @@
 //! Lag accounted: a peer's write is either delivered or counted as missed, never both. If no
 //! message is lost, no write is missed, and no node finds that a copy differs.
 //!
-//! Source: `common::broadcast`, which counts lost writes. Not in the specification, where a write
-//! is either in a store or not.
+//! Source: `common::modes::broadcast`, which counts lost writes. Not in the specification, where a
+//! write is either in a store or not.
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message::Message::Compare;
+use common::modes::broadcast::message::Message::Compare;
 use common::node::Message;
 use common::observe::Event;
-use common::protocol::Envelope;
+use common::step::Envelope;
 use distdb_protocol::identity::{Incarnation, NodeId};
 
 use super::{Batch, Check, Network};

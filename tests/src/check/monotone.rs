@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::Answer;
+use common::step::Answer;
 use distdb_protocol::identity::NodeId;
 
 use super::{Batch, Check};

@@ -1,10 +1,10 @@
 //! Own write visible: after a node has confirmed a write, it shows that write or a later one.
 //!
-//! Source: the rule "Write" of `common::broadcast`. TLA+: `OwnWriteVisible`.
+//! Source: the rule "Write" of `common::modes::broadcast`. TLA+: `OwnWriteVisible`.
 
 use std::collections::BTreeMap;
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::Put;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::identity::NodeId;
 
 use super::Batch;

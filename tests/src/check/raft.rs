@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use answers::RaftAnsweredOnce;
 use clients::RecordedCall;
+use common::modes::raft::RaftMode;
 use common::node::{Node, Record};
-use common::protocol::Outbox;
-use common::raft_mode::RaftMode;
+use common::step::Outbox;
 use distdb_protocol::identity::{LeaseId, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;

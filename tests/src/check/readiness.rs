@@ -4,10 +4,10 @@
 //! Source: pitfalls S2, S8. TLA+: `ServesOnlyWhenSynced`. Within the commit in which a node becomes
 //! ready, either behaviour is accepted, because the order of answers and events is unknown.
 
-use common::broadcast::message::{self, RepairMessage};
+use common::modes::broadcast::message::{self, RepairMessage};
 use common::node::Message;
 use common::observe::Event;
-use common::protocol::Answer;
+use common::step::Answer;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::reply::Reply;
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::broadcast::message;
+use common::modes::broadcast::message;
 use common::node::Message;
 use common::observe::Event;
-use common::protocol::{Answer, Recipients as To};
+use common::step::{Answer, Recipients as To};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::reply::Reply;
 

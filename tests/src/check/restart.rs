@@ -1,8 +1,8 @@
 //! A restart undoes no later write: a write of a restarted node has a higher version than each
 //! earlier write of that node to the same key that any node still has.
 //!
-//! Source: `common::broadcast`, rule "Restart". It holds only while the wall clocks are right, and
-//! the specification has no time.
+//! Source: `common::modes::broadcast`, rule "Restart". It holds only while the wall clocks are
+//! right, and the specification has no time.
 
 use std::collections::BTreeMap;
 

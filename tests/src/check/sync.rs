@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::broadcast::message::{self, RepairMessage};
+use common::modes::broadcast::message::{self, RepairMessage};
 use common::node::Message;
 use common::observe::{Event, Readiness};
 use distdb_protocol::clock::version::Version;

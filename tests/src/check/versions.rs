@@ -1,11 +1,11 @@
 //! Versions unique: a version identifies one write to one key, on every node and at all times.
 //!
-//! Source: the invariant of `common::broadcast`, "No version is used twice". Without it, two stores
-//! could permanently hold different values and look equal. TLA+: `VersionsUnique`.
+//! Source: the invariant of `common::modes::broadcast`, "No version is used twice". Without it, two
+//! stores could permanently hold different values and look equal. TLA+: `VersionsUnique`.
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message;
+use common::modes::broadcast::message;
 use common::node::Message;
 use distdb_protocol::clock::version::Version;
 use distdb_store::broadcast::Write;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use common::observe::Event;
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use common::watch::LIVE_BYTES_MAX;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;

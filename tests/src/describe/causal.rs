@@ -1,6 +1,6 @@
 //! Describes the events and messages of causal mode as text.
 
-use common::causal::message::{Ack, Beat, Message, SyncChunk};
+use common::modes::causal::message::{Ack, Beat, Message, SyncChunk};
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_store::causal::write::Write;
 

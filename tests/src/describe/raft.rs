@@ -1,9 +1,10 @@
 //! Describes the events and messages of raft mode as text. An entry is written `term.index`.
 
+use common::consensus::log::{Entry, Payload};
+use common::consensus::message::{Append, Appended, Message};
+use common::modes::raft::message as raft_mode;
+use common::modes::raft::message::{Answered, Ask};
 use common::observe::Event;
-use common::raft::log::{Entry, Payload};
-use common::raft::message::{Append, Appended, Message};
-use common::raft_mode::message::{self as raft_mode, Answered, Ask};
 use distdb_protocol::term::{Ballot, EntryId, Match};
 
 use super::Names;

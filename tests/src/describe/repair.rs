@@ -1,6 +1,6 @@
 //! Describes the messages of an incremental repair in broadcast mode.
 
-use common::broadcast::message::{RepairChunkId, RepairContent, RepairMessage, RepairQuery};
+use common::modes::broadcast::message::{RepairChunkId, RepairContent, RepairMessage, RepairQuery};
 
 pub(super) fn message(message: &RepairMessage) -> String {
     match message {

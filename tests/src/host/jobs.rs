@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use common::modes::raft::BackgroundJob;
 use common::node::Node;
-use common::raft_mode::BackgroundJob;
 use distdb_protocol::time::Time;
 
 /// So little that the deletion of two keys is a job, and a step applies two entries.

@@ -4,7 +4,7 @@
 use std::io::{self, Read};
 
 use common::cluster::survey::Survey;
-use common::raft_mode::snapshot::Snapshot;
+use common::modes::raft::snapshot::Snapshot;
 use common::storage::snapshot::{Content, HEADER_BYTES, Kind};
 use common::storage::{Disk, Owner};
 

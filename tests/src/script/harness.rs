@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::joining::Reception;
 use common::node::{Message, Node};
-use common::protocol::{Input, Outbox, Protocol, RequestId, Task};
+use common::step::{Input, Outbox, Protocol, RequestId, Task};
 use distdb_protocol::identity::{ClusterId, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use common::node::{Node, Snapshot, Task};
-use common::protocol::Input;
+use common::step::Input;
 use common::storage::is_full;
 use common::storage::snapshot::Content;
 use distdb_protocol::identity::NodeId;

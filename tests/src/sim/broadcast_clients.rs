@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::protocol::{Input, RequestId};
+use common::step::{Input, RequestId};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::admin::{Cancel, Sync, Watch};

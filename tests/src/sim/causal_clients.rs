@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::client::Policy;
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
 use distdb_protocol::client::session::{self, Seen};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::causal::Causal;
+use common::modes::causal::Causal;
 use common::node::Node;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::identity::NodeId;

@@ -1,9 +1,9 @@
 //! Counts the events of causal mode, to show that the simulations exercise them.
 
-use common::causal::message::Message as Causal;
+use common::modes::causal::message::Message as Causal;
 use common::node::{Message, Node};
 use common::observe::{CausalEvent, Event};
-use common::protocol::Outbox;
+use common::step::Outbox;
 use distdb_protocol::identity::NodeId;
 
 use super::world::World;

@@ -1,8 +1,8 @@
 //! Selects the checkers for a run.
 
-use common::causal::Causal;
+use common::modes::causal::Causal;
 use common::node::{Node, Record};
-use common::protocol::Outbox;
+use common::step::Outbox;
 use distdb_protocol::identity::NodeId;
 use distdb_store::check::Violation;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use common::cluster::hello::Hello;
 use common::node::{Node, Submitted};
 use common::observe::Observed;
-use common::protocol::{Group, Input, Outbox};
+use common::step::{Group, Input, Outbox};
 use distdb_store::check::Violation;
 
 use super::gateways;
@@ -198,7 +198,7 @@ impl World {
         let host = &self.machines[index].host;
         let hash = host.node().map_or(0, |node| {
             node.store().hash()
-                ^ node.raft_mode().map_or(0, common::raft_mode::RaftMode::state_hash)
+                ^ node.raft_mode().map_or(0, common::modes::raft::RaftMode::state_hash)
                 ^ node.causal().map_or(0, |causal| causal.store().hash())
         });
         let name = host.name();

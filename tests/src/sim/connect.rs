@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::Reception;
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::identity::NodeId;
 
 use super::network::{Arrival, ConnectionId, End, Packet, Side};
@@ -63,7 +63,7 @@ impl World {
 
     /// Sends the hello of a joining node; the answer comes as [`Task::Receive`].
     ///
-    /// [`Task::Receive`]: common::protocol::Task::Receive
+    /// [`Task::Receive`]: common::step::Task::Receive
     fn ask_to_join(&mut self, from: usize, to: usize) {
         let Some(hello) = self.machines[from].hello.clone() else { return };
         let hello = Hello { purpose: Purpose::Join, ..hello };

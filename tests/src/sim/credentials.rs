@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::Reception;
 use common::node::{Node, Task};
-use common::protocol::{Answer, Input, Outbox, RequestId};
+use common::step::{Answer, Input, Outbox, RequestId};
 use distdb_protocol::identity::{InvitationId, Keys, NodeId, NodeName, PublicKey};
 use distdb_protocol::invitation::{Ticket, Verifier};
 use distdb_protocol::ops::reply::Reply;

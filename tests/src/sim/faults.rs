@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::time::Time;
 
 use super::network::Side;

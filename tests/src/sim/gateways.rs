@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use common::node::{Input, Node};
-use common::protocol::{Answer, RequestId};
+use common::step::{Answer, RequestId};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::admin::{Cancel, FilteredWatch, Watch};

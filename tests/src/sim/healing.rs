@@ -3,7 +3,7 @@
 
 use common::cluster::hello::PROTOCOL;
 use common::node::{HostFacts, Node};
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::ops::admin::Sync;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};

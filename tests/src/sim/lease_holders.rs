@@ -10,7 +10,7 @@ mod link;
 
 use std::time::Duration;
 
-use common::protocol::{Answer, RequestId};
+use common::step::{Answer, RequestId};
 use distdb_protocol::client::lease::{KeepAlive, Validity};
 use distdb_protocol::client::lock::Claim;
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};

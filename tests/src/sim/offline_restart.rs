@@ -2,7 +2,7 @@
 //! others, and overwrites keys that it wrote before. It is scripted, because the random partitions
 //! are too short for a node to become ready alone.
 
-use common::broadcast::FOUND_PATIENCE;
+use common::modes::broadcast::FOUND_PATIENCE;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::request::Request;

@@ -219,7 +219,7 @@ impl Profile {
 
     /// Makes more observers than one member may feed, so that observers feed observers.
     pub(super) fn crowd(&mut self) {
-        self.machines = common::raft::FED_MAX + 5;
+        self.machines = common::consensus::FED_MAX + 5;
         self.operations = self.operations.max(Duration::from_millis(30));
     }
 

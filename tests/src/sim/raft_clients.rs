@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
 use distdb_protocol::client::{Error, ErrorKind, Policy};
 use distdb_protocol::ops::Id;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::identity::NodeId;
@@ -157,7 +157,7 @@ impl World {
         }
         let serves = |machine: &super::machine::Machine| {
             let causal = machine.host.node().and_then(common::node::Node::causal);
-            causal.is_some_and(common::causal::Causal::is_ready)
+            causal.is_some_and(common::modes::causal::Causal::is_ready)
         };
         let spared = self.machines[victim].host.id();
         let others = || self.ours().filter(|machine| machine.host.id() != spared);

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::consensus::{FED_MAX, Raft};
+use common::modes::raft::RaftMode;
 use common::node::Node;
-use common::protocol::{Answer, Input};
-use common::raft::{FED_MAX, Raft};
-use common::raft_mode::RaftMode;
+use common::step::{Answer, Input};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes;

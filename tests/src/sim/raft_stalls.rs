@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use common::node::Node;
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::admin::TransferLeader;

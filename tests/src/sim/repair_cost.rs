@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message::Message as Broadcast;
+use common::modes::broadcast::message::Message as Broadcast;
 use common::node::Message;
-use common::protocol::Envelope;
+use common::step::Envelope;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::Request;

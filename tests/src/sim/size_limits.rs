@@ -4,7 +4,7 @@
 
 use common::node::Message;
 use common::peer::frame;
-use common::protocol::Answer;
+use common::step::Answer;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};

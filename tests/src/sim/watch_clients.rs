@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::client::watch::{Changes, Event, Watches};
 use distdb_protocol::client::{Error, ErrorKind, Machine, Output};
 use distdb_protocol::ops::admin::Watch;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::protocol::{Answer, Group, Input, RequestId};
+use common::step::{Answer, Group, Input, RequestId};
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::time::Time;
 use distdb_store::check::Violation;

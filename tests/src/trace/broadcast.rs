@@ -16,7 +16,7 @@ mod corrupt;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::broadcast::heartbeat::mesh_of;
+use common::modes::broadcast::heartbeat::mesh_of;
 use distdb_protocol::identity::{Incarnation, NodeId};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use common::broadcast::message::{Message as Broadcast, RepairMessage};
-use common::causal::message::Message as Causal;
+use common::modes::broadcast::message::{Message as Broadcast, RepairMessage};
+use common::modes::causal::message::Message as Causal;
 use common::node::Message;
 
 /// A shorter message takes no time, unless it waits behind others.

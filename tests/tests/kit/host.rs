@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::node::Node;
-use common::protocol::{Answer, Input, Protocol, RequestId};
+use common::step::{Answer, Input, Protocol, RequestId};
 use distdb_protocol::identity::{ClusterId, NodeId};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::Survey;
-use common::node::Findings;
+use common::diagnosis::Findings;
 use distdb_protocol::ops::admin::Explain;
 
 use super::{Write, has};
@@ -211,7 +211,7 @@ impl Operator<'_> {
         let is_reached = |voter| reached.iter().any(|it| fleet.hosts[*it].id() == voter);
         assert!(
             !newest.configuration().is_majority(is_reached)
-                && !logs().any(common::raft::Raft::leads),
+                && !logs().any(common::consensus::Raft::leads),
             "n{survivor} would shut out a majority among {reached:?}"
         );
         let kept = fleet.raft(survivor).expect("it has a log");

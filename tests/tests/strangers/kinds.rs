@@ -6,21 +6,21 @@
 use std::iter::successors;
 use std::sync::Arc;
 
-use common::broadcast::message::{
+use common::cluster::members::{Member, Members};
+use common::cluster::probing::{Probe, Rumor};
+use common::consensus::configuration::Configuration;
+use common::consensus::log::{Entry as LogEntry, Payload};
+use common::consensus::message::{Append, Appended, Message as Raft, Relayed};
+use common::modes::broadcast::message::{
     ComparisonReport, Heartbeat, Message as Broadcast, RepairChunk, RepairChunkId, RepairContent,
     RepairMessage, RepairQuery, RepairRequest, SyncChunk,
 };
-use common::causal::message as causal;
-use common::causal::message::{Ack, Beat, Message as Causal};
-use common::cluster::members::{Member, Members};
-use common::cluster::probing::{Probe, Rumor};
-use common::node::Message;
-use common::raft::configuration::Configuration;
-use common::raft::log::{Entry as LogEntry, Payload};
-use common::raft::message::{Append, Appended, Message as Raft, Relayed};
-use common::raft_mode::message::{
+use common::modes::causal::message as causal;
+use common::modes::causal::message::{Ack, Beat, Message as Causal};
+use common::modes::raft::message::{
     Answered, Ask, LeasePoll, LeaseQuestion, Message as RaftMode, Newcomer,
 };
+use common::node::Message;
 use common::storage::FreeSpace;
 use distdb_protocol::clock::version::Version;
 use distdb_protocol::clock::{Dot, VectorClock};
@@ -222,7 +222,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         }),
         Raft::Relayed(_) => Raft::Sated,
         Raft::Sated => Raft::Unfed(Some(node)),
-        Raft::Unfed(_) => Raft::Health(common::raft::message::HealthReport::SOUND),
+        Raft::Unfed(_) => Raft::Health(common::consensus::message::HealthReport::SOUND),
         Raft::Health(_) => Raft::Volunteer,
         Raft::Volunteer => Raft::Reaches(vec![node]),
         Raft::Reaches(_) => Raft::Stopping,
@@ -235,9 +235,10 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             let uptime = std::time::Duration::MAX;
             Raft::AgedFailures { uptime, counts: vec![(node, u32::MAX, uptime)] }
         }
-        Raft::AgedFailures { .. } => {
-            Raft::ImpairedHealth(common::raft::message::HealthReport::SOUND, Default::default())
-        }
+        Raft::AgedFailures { .. } => Raft::ImpairedHealth(
+            common::consensus::message::HealthReport::SOUND,
+            Default::default(),
+        ),
         Raft::ImpairedHealth(..) => return None,
     })
 }

@@ -4,7 +4,7 @@ use distdb_protocol::clock::Dot;
 use distdb_protocol::identity::{Keys, PublicKey};
 
 use super::*;
-use crate::raft::configuration::{Change, Configuration};
+use crate::consensus::configuration::{Change, Configuration};
 
 #[test]
 fn a_majority_of_the_newest_configuration_counts_though_this_node_knows_none_of_it() {

@@ -4,8 +4,9 @@ use std::borrow::Borrow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::consensus;
+use crate::modes::causal;
 use crate::storage::extent::{SnapshotCoverage, WalIndexCoverage};
-use crate::{causal, raft};
 
 /// The payload of one frame (entry) of the write-ahead log: at most one record each from Raft and
 /// from causal mode. `R` and `C` are references when writing, and owned records when reading.
@@ -18,13 +19,15 @@ pub(super) struct WalCommitRecords<R, C> {
     pub(super) causal: Option<C>,
 }
 
-impl<R: Borrow<raft::record::Record>, C: Borrow<causal::record::Record>> WalCommitRecords<R, C> {
+impl<R: Borrow<consensus::record::Record>, C: Borrow<causal::record::Record>>
+    WalCommitRecords<R, C>
+{
     /// Returns the positions that these records cover in Raft's log and in causal mode's log.
     pub(super) fn extent(&self) -> WalIndexCoverage {
         let raft = self.raft.as_ref().map(Borrow::borrow);
         let causal = self.causal.as_ref().map(Borrow::borrow);
         let marks = SnapshotCoverage {
-            raft: raft.map_or(0, raft::record::Record::mark),
+            raft: raft.map_or(0, consensus::record::Record::mark),
             causal: causal.map_or(0, causal::record::Record::mark),
         };
         let raft_behind =

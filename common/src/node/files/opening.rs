@@ -5,6 +5,8 @@ use std::io::{self, BufReader, Read};
 use distdb_protocol::identity::NodeName;
 use distdb_store::broadcast::Store;
 
+use crate::consensus;
+use crate::modes::{causal, raft};
 use crate::node::files::commit::WalCommitRecords;
 use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Found, Identity};
@@ -12,7 +14,6 @@ use crate::storage::extent::SnapshotCoverage;
 use crate::storage::snapshot::{Content, Kind, SnapshotError};
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Disk, Owner, StorageCorruption, StorageError, TEMPORARY, read};
-use crate::{causal, raft, raft_mode};
 
 /// The result of [`Storage::scan`]: like [`Found`], but without the log's records, which stay on
 /// the disk. [`crate::node::Node::replay`] builds a node from it.
@@ -22,7 +23,7 @@ pub struct Scanned {
     /// The node's identity, or `None` if the node has never been part of a cluster.
     pub identity: Option<Identity>,
     /// The newest snapshot of raft mode.
-    pub snapshot: Option<raft_mode::snapshot::Snapshot>,
+    pub snapshot: Option<raft::snapshot::Snapshot>,
     /// The newest snapshot of causal mode.
     pub causal_snapshot: Option<distdb_store::causal::Snapshot>,
     /// The keys in broadcast mode. Empty unless the node has just been restored from a backup.
@@ -38,7 +39,7 @@ pub fn name_in_record(bytes: &[u8]) -> Option<NodeName> {
 }
 
 /// The decoded records of one log frame.
-type WalFrameRecords = WalCommitRecords<raft::record::Record, causal::record::Record>;
+type WalFrameRecords = WalCommitRecords<consensus::record::Record, causal::record::Record>;
 
 impl<D: Disk> Storage<D> {
     /// Reads the files of the node called `name`, and repairs the effects of a crash. Returns the
@@ -101,7 +102,7 @@ impl<D: Disk> Storage<D> {
     pub(in crate::node) fn read_records<E: From<StorageError>>(
         &self,
         mut each: impl FnMut(
-            Option<raft::record::Record>,
+            Option<consensus::record::Record>,
             Option<causal::record::Record>,
         ) -> Result<(), E>,
     ) -> Result<(), E> {

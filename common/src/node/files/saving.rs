@@ -2,13 +2,14 @@
 
 use std::io;
 
+use crate::consensus;
+use crate::modes::causal;
 use crate::node::files::commit::WalCommitRecords;
 use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Identity, Record};
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Disk, Owner, Save};
-use crate::{causal, raft};
 
 impl<D: Disk> Save<Record> for Storage<D> {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
@@ -45,10 +46,10 @@ impl<D: Disk> Storage<D> {
 
     fn append(
         &mut self,
-        raft: Option<&raft::record::Record>,
+        raft: Option<&consensus::record::Record>,
         causal: Option<&causal::record::Record>,
     ) -> io::Result<()> {
-        let vote = raft.map(raft::record::Record::without_tail);
+        let vote = raft.map(consensus::record::Record::without_tail);
         let commit = WalCommitRecords { raft: raft.or(self.vote.as_ref()), causal };
         let log = self.log.as_mut().expect("the identity is persisted before the log");
         match wal::long_length(&commit) {

@@ -6,7 +6,7 @@ use distdb_protocol::sizes::{CAUSAL_COMMIT_BYTES, UNSYNCED_BYTES_MAX, VALUE_BYTE
 
 use super::*;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::protocol::{Answer, ReplyFacts, RequestId};
+use crate::step::{Answer, ReplyFacts, RequestId};
 
 /// The only node of a cluster, whose syncs end when a test says so.
 struct ManualSyncNode {

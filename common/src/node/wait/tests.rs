@@ -4,7 +4,7 @@ use distdb_protocol::ops::request::Call;
 
 use super::*;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::protocol::{Input, Protocol};
+use crate::step::{Input, Protocol};
 
 fn key(number: u64) -> Key {
     Key::try_from(format!("k{number}").as_str()).expect("a key")

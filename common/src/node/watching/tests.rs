@@ -8,7 +8,7 @@ use distdb_protocol::ops::watching::{EventKind, WatchLine};
 
 use super::*;
 use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
-use crate::protocol::{Input, Protocol};
+use crate::step::{Input, Protocol};
 use crate::watch::newest::UNREAD_LINES_MAX;
 
 /// A single node, with the lines that its clients got.

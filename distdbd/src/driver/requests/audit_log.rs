@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use common::node::Node;
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::ops::agents::AgentInvite;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;

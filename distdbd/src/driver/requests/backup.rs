@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::ops::backup::{Backup, BackupMore, BackupPiece};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Reply;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::{fs, io};
 
 use common::cluster::hello::Purpose;
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::access::User;
 use distdb_protocol::ops::admin::{Inspect, Recent};
 use distdb_protocol::ops::cluster::Report;

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use common::cluster::survey::Survey;
-use common::node::{Findings, Node};
-use common::protocol::{Answer, Effects, RequestId};
+use common::diagnosis::Findings;
+use common::node::Node;
+use common::step::{Answer, Effects, RequestId};
 use distdb_protocol::ops::admin::Explain;
 use distdb_protocol::ops::reply::Reply;
 use tokio::sync::watch;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use common::cluster::forming::{BootstrapIntent, SECRETS_VERSION};
-use common::protocol::RequestId;
+use common::step::RequestId;
 use distdb_protocol::ops::cluster::Fact;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::forming::{Init, Initialized};

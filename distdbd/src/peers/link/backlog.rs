@@ -30,12 +30,12 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use common::broadcast::message::{Message as Broadcast, RepairMessage};
-use common::causal::message::Message as Causal;
+use common::consensus::message::{Append, Message as Raft};
+use common::modes::broadcast::message::{Message as Broadcast, RepairMessage};
+use common::modes::causal::message::Message as Causal;
+use common::modes::raft::message::Message as RaftMode;
 use common::node::Message;
 use common::peer::{fragment, frame};
-use common::raft::message::{Append, Message as Raft};
-use common::raft_mode::message::Message as RaftMode;
 use distdb_protocol::term::{EntryId, Term};
 use tokio::time::Instant;
 

@@ -85,10 +85,10 @@ impl PeerFrameDecoder {
 
 #[cfg(test)]
 mod tests {
+    use common::consensus::message::Message as Raft;
+    use common::modes::raft::message::Message as RaftMode;
     use common::node::Message;
     use common::peer::fragment;
-    use common::raft::message::Message as Raft;
-    use common::raft_mode::message::Message as RaftMode;
 
     use super::*;
 

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::node::Node;
-use common::protocol::{Answer, RequestId};
+use common::step::{Answer, RequestId};
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::clock::{Dot, VectorClock};
 use distdb_protocol::identity::{NodeId, NodeName};

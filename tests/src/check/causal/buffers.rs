@@ -3,7 +3,7 @@
 //!
 //! Source: pitfall L3.
 
-use common::causal::Causal;
+use common::modes::causal::Causal;
 
 /// See `causal/replication/delivery.rs`.
 const WAITING_MAX: u64 = 8_192;

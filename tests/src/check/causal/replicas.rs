@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::causal::Causal;
-use common::causal::message::{Beat, Message};
-use common::causal::record::Step;
+use common::modes::causal::Causal;
+use common::modes::causal::message::{Beat, Message};
+use common::modes::causal::record::Step;
 use common::node::Record;
-use common::protocol::Envelope;
+use common::step::Envelope;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::identity::NodeId;
 
 type RequestKey = (NodeId, RequestId);

@@ -3,7 +3,7 @@
 //!
 //! Source: Raft §5.4, Figure 3. TLA+: `LeaderCompleteness`. Pitfalls R2, R5.
 
-use common::raft::Raft;
+use common::consensus::Raft;
 use distdb_protocol::term::Index;
 
 use super::ledger::CommittedLedger;

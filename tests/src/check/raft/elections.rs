@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::Envelope;
-use common::raft::Raft;
-use common::raft::message::Message;
+use common::consensus::Raft;
+use common::consensus::message::Message;
+use common::step::Envelope;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::term::Ballot;
 
@@ -70,7 +70,7 @@ pub(super) fn of_raft(
     messages: &[Envelope<common::node::Message>],
 ) -> impl Iterator<Item = (NodeId, &Message)> {
     messages.iter().filter_map(|Envelope { to, message }| {
-        let common::node::Message::Raft(common::raft_mode::message::Message::Raft(message)) =
+        let common::node::Message::Raft(common::modes::raft::message::Message::Raft(message)) =
             message
         else {
             return None;

@@ -14,10 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use common::consensus::Raft;
+use common::consensus::log::{Entry, Payload};
+use common::modes::raft::RaftMode;
 use common::observe::{Event, Observed};
-use common::raft::Raft;
-use common::raft::log::{Entry, Payload};
-use common::raft_mode::RaftMode;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;

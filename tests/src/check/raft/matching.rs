@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use common::raft::Raft;
+use common::consensus::Raft;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::term::{EntryId, Index, Term};
 

@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 
+use common::consensus::log::Log;
+use common::consensus::message::Message;
+use common::consensus::{self, Raft};
 use common::node::{Node, Record};
 use common::observe::{Event, Observed};
-use common::protocol::Outbox;
-use common::raft::log::Log;
-use common::raft::message::Message;
-use common::raft::{self, Raft};
+use common::step::Outbox;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::term::{EntryId, Index, Match};
 
@@ -34,7 +34,7 @@ struct PersistedRaftState {
     /// The last entry of the last snapshot that the node has received.
     snapshot: EntryId,
     /// The group that is on its way: after a crash, the disk may have it or not.
-    pending: Vec<raft::record::Record>,
+    pending: Vec<consensus::record::Record>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -15,7 +15,7 @@ mod stream;
 
 use std::collections::BTreeMap;
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::range_watch::Progressed;

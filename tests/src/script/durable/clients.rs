@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::{Answer, RequestId};
+use common::step::{Answer, RequestId};
 use distdb_protocol::client::session::Seen;
 use distdb_protocol::ops::bytes;
 use distdb_protocol::ops::reply::{Get, Reply, ReplyLine};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bootstrap::JoinProgress;
 use common::config::Seating;
+use common::consensus::Raft;
 use common::node::{Input as NodeInput, Node, Snapshot, Submitted, Task};
-use common::protocol::{Answer, Group, Input, Outbox, Protocol};
-use common::raft::Raft;
+use common::step::{Answer, Group, Input, Outbox, Protocol};
 use common::storage::snapshot::Content;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::modes::Mode;

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use common::causal;
+use common::consensus::log::{Log, Payload};
+use common::consensus::message::{Append, Appended};
+use common::consensus::{self, Raft};
+use common::modes::causal;
+use common::modes::raft::message as raft_mode;
+use common::modes::raft::message::{Answered, Ask};
 use common::node::{Message, Node};
 use common::observe::{Arrival, CausalEvent, Event};
-use common::raft::log::{Log, Payload};
-use common::raft::message::{Append, Appended};
-use common::raft::{self, Raft};
-use common::raft_mode::message::{self as raft_mode, Answered, Ask};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{Ballot, EntryId, Index, Match};
@@ -177,8 +178,8 @@ impl Transcript {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]
-    fn of_raft(&mut self, from: NodeId, message: &raft::message::Message) -> Option<String> {
-        use raft::message::Message as Of;
+    fn of_raft(&mut self, from: NodeId, message: &consensus::message::Message) -> Option<String> {
+        use consensus::message::Message as Of;
         let kind = |ballot: &Ballot| if *ballot == Ballot::Pre { "pre-vote" } else { "vote" };
         Some(match message {
             Of::RequestVote { term, last, ballot } => {

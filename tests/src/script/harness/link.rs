@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::invitation::{Ticket, Verifier};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::trust::Invite;

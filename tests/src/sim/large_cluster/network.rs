@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use common::consensus::Raft;
 use common::node::{Input, Message, Node, Record, Submitted};
 use common::observe::{CausalEvent, Event};
-use common::protocol::{Effects, Outbox, Protocol, RequestId};
-use common::raft::Raft;
+use common::step::{Effects, Outbox, Protocol, RequestId};
 use common::storage::Save;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::request::{Call, Request};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use common::cluster::members::Member;
 use common::config::{Config, Keeping, Seating};
+use common::consensus::configuration::{Change, Configuration};
+use common::modes::raft::snapshot::Snapshot;
 use common::node::{Found, Identity, Node};
-use common::raft::configuration::{Change, Configuration};
-use common::raft_mode::snapshot::Snapshot;
 use distdb_protocol::identity::{ClusterId, Keys};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{EntryId, Index, Term};

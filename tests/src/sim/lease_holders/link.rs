@@ -1,7 +1,7 @@
 //! A lease holder's connection to a node. It drives a [`Machine`], a state machine of the client
 //! library, inside the simulator.
 
-use common::protocol::{Answer, Input, RequestId};
+use common::step::{Answer, Input, RequestId};
 use distdb_protocol::client::{Error, Machine, Output};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::failure::Applied;

@@ -11,13 +11,13 @@ use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
 
 use super::*;
-use crate::causal::Causal;
 use crate::cluster::members::Member;
 use crate::config::{Config, Keeping};
+use crate::modes::causal::Causal;
+use crate::modes::raft::RaftMode;
 use crate::node::Node;
 use crate::node::{Input, Snapshot, Task};
-use crate::protocol::{Effects, Protocol, RequestId};
-use crate::raft_mode::RaftMode;
+use crate::step::{Effects, Protocol, RequestId};
 
 /// A snapshot is due after 20 entries.
 fn config(mode: Mode) -> Config {

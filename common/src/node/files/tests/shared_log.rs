@@ -5,8 +5,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::causal::record::{self as causal_record, Step};
-use crate::causal::snapshot::tests as causal_tests;
+use crate::modes::causal::record as causal_record;
+use crate::modes::causal::record::Step;
+use crate::modes::causal::snapshot::tests as causal_tests;
 
 /// A record of a write with a value of `bytes`.
 fn write(position: u64, bytes: Vec<u8>) -> causal_record::Record {

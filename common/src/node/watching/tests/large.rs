@@ -39,7 +39,7 @@ impl WatchTestNode {
             .node
             .take_jobs(1_000)
             .into_iter()
-            .map(crate::raft_mode::BackgroundJob::run)
+            .map(crate::modes::raft::BackgroundJob::run)
             .count();
         self.step(Input::Tick);
         count

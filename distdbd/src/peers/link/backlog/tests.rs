@@ -1,5 +1,5 @@
-use common::raft::log::{Entry, Payload};
-use common::raft_mode::message::Ask;
+use common::consensus::log::{Entry, Payload};
+use common::modes::raft::message::Ask;
 use distdb_protocol::term::{Ballot, Index, Stamp};
 
 use super::*;

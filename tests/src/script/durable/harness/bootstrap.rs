@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::Reception;
 use common::node::Node;
-use common::protocol::Input;
+use common::step::Input;
 use distdb_protocol::identity::ClusterId;
 use distdb_protocol::invitation::{Ticket, Verifier};
 use distdb_protocol::modes::{Mode, Resolver, Rule};
