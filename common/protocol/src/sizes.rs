@@ -143,8 +143,7 @@ pub const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The maximum size of the Raft entries that the leader has not yet synced to its disk. At this
-/// size, further writes wait. The limit also applies per follower, to the entries that the leader
-/// has sent and the follower has not yet synced.
+/// size, further writes wait. Renewals of leases and enrolments may exceed it a little.
 pub const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The maximum size of the table of recent clients, which is used to deduplicate retried writes.

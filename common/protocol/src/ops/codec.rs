@@ -128,8 +128,8 @@ pub(crate) struct JsonFieldReader<'a> {
     unread: Vec<(Cow<'a, str>, JsonValue<'a>)>,
     /// The path of a nested object, such as `then[0].`, for error messages. Empty at the top level.
     path: String,
-    /// Whether the request had more than `VALUES_MAX` JSON values. The parser skips those beyond
-    /// the limit, so the parsed object is incomplete.
+    /// Whether the request had `VALUES_MAX` JSON values or more. The parser skips those beyond the
+    /// limit, so the parsed object may be incomplete.
     pub(super) is_truncated: bool,
 }
 

@@ -59,7 +59,8 @@ pub(super) struct RolloutMachine {
     /// The settings that the command runs with, or rolls back to if a restart with new ones fails.
     own: PrefixState,
     was_own_good: bool,
-    /// The restart that switched the command to `own`. Cleared once the rollout marks `own` good.
+    /// The restart that switched the command to `own`. Cleared once the rollout marks `own` good,
+    /// or when the command ends outside the phase `Trying`.
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
