@@ -57,7 +57,7 @@ pub(super) struct FanoutReport {
     events_per_second: f64,
     /// The number of events that should have been delivered: puts times watchers.
     expected: u64,
-    /// The number of watches that the nodes ended for being too slow.
+    /// The number of watches that the nodes ended, for any reason.
     ended: u64,
 }
 
@@ -283,7 +283,7 @@ impl fmt::Display for FanoutReport {
         let Self { puts, puts_per_second, events, events_per_second, expected, ended, .. } = self;
         writeln!(f, "puts        {puts_per_second:.0}/s  ({puts} in {seconds:.2} s)")?;
         writeln!(f, "changes     {events_per_second:.0}/s  ({events} of {expected} delivered)")?;
-        writeln!(f, "ended       {ended} watches that were too slow")
+        writeln!(f, "ended       {ended} watches")
     }
 }
 
