@@ -133,6 +133,7 @@ impl Store {
         removed.hash
     }
 
+    /// Whether the store has a tombstone whose clock is at most `clock`.
     pub fn has_tombstones_through(&self, clock: u64) -> bool {
         self.tombstones.get_min().is_some_and(|(oldest, _)| *oldest <= clock)
     }

@@ -126,6 +126,7 @@ impl Accounts {
         Ok(self.revision())
     }
 
+    /// Answers a query about etcd's users and roles, or a login, whose token is dated `unix_ms`.
     pub fn answer(&self, ask: &AuthQuestion, unix_ms: u64) -> Result<AuthFacts, AuthRefusal> {
         let enabled = self.is_enabled();
         let auth_revision = self.revision();
@@ -170,6 +171,7 @@ impl Accounts {
         user.roles.iter().filter_map(|name| self.roles.get(name)?.reach(access, key)).max()
     }
 
+    /// The approximate size of all etcd users and roles.
     pub fn bytes(&self) -> u64 {
         self.bytes as u64
     }
@@ -336,6 +338,7 @@ impl Accounts {
 }
 
 impl EtcdUserAccount {
+    /// Whether this etcd user has been granted `role`.
     pub fn has(&self, role: &str) -> bool {
         self.roles.contains(role)
     }

@@ -292,10 +292,12 @@ impl Agents {
         self.named(name, now).filter(|agent| agent.key == key)
     }
 
+    /// The enrolment of the agent `name`, whatever its key, unless the enrolment has expired.
     pub fn named(&self, name: &NodeName, now: Stamp) -> Option<&AgentEnrolment> {
         self.enrolled.get(name).filter(|agent| agent.remaining_ms(now) > 0)
     }
 
+    /// The enrolments that have not expired, in the order of the agents' names.
     pub fn unexpired(&self, now: Stamp) -> impl Iterator<Item = &AgentEnrolment> {
         self.enrolled.values().filter(move |agent| agent.remaining_ms(now) > 0)
     }
@@ -310,6 +312,7 @@ impl Agents {
         &self.invitations
     }
 
+    /// The role that an agent gets if it enrols with `invitation`.
     pub fn role_of(&self, invitation: InvitationId) -> Option<&NodeName> {
         self.roles.get(&invitation)
     }
@@ -485,6 +488,7 @@ impl Agents {
         self.invitations.withdraw(invitation)
     }
 
+    /// Drops all invitations for agents, and the former agents that could enrol again with them.
     pub fn forget_invitations(&mut self) {
         self.invitations = Invitations::default();
         self.roles = BTreeMap::new();
@@ -506,6 +510,7 @@ impl Agents {
         )
     }
 
+    /// Lists one page of the unexpired agents, from the name `start` on, or else from the first.
     pub fn page(&self, start: Option<&NodeName>, now: Stamp) -> AgentPage {
         let start = start.or(self.enrolled.keys().next());
         let rest = start.into_iter().flat_map(|start| self.enrolled.range(start.clone()..));

@@ -127,6 +127,7 @@ impl Command {
         }
     }
 
+    /// Takes the client's request out of the command, or returns `None` if it holds no request.
     pub fn into_request(self) -> Option<Request> {
         if let Self::Asked(request) | Self::AskedBy(_, request) = self {
             Some(request)
@@ -135,6 +136,7 @@ impl Command {
         }
     }
 
+    /// The etcd user whose permissions are checked when the command is applied, if there is one.
     pub fn etcd_user(&self) -> Option<&EtcdUser> {
         if let Self::AskedBy(user, _) = self { Some(user) } else { None }
     }

@@ -140,6 +140,7 @@ impl Row {
         Self { id, ttl_ms, ends_ms, is_own: false, owner: None }
     }
 
+    /// Returns this lease with `owner` as the user that it belongs to.
     pub fn owned_by(self, owner: Option<Actor>) -> Self {
         Self { owner, ..self }
     }
@@ -257,6 +258,7 @@ impl Leases {
         self.get(id).filter(|lease| lease.logged_at().is_some())
     }
 
+    /// Whether any lease is renewed without Raft entries.
     pub fn has_unlogged(&self) -> bool {
         self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
     }

@@ -52,6 +52,7 @@ impl From<Row<'_>> for Item {
 }
 
 impl Row<'_> {
+    /// Converts the row into an item of a reply, which has the value only if `with_value` is set.
     #[inline]
     pub fn into_item(self, with_value: bool) -> Item {
         let Row { key, value, create_revision, mod_revision, version, lease } = self;

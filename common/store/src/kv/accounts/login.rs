@@ -38,6 +38,7 @@ impl Accounts {
         Ok(EtcdLogin { token, user: name.to_owned(), credential, age_ms: 0 })
     }
 
+    /// Whether the etcd user `name` exists, and a login with `hash` fails as a wrong password.
     pub fn is_wrong_password(&self, name: &str, hash: &str) -> bool {
         self.user(name).is_ok() && self.log_in(name, hash, 0) == Err(AuthRefusal::WrongPassword)
     }
