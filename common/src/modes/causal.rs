@@ -70,6 +70,9 @@
 //!   no longer a member: a key may still have a version of that node. An entry takes 16 bytes.
 //! - A put or a deletion that is concurrent with an `incr` of the same key does not undo what the
 //!   incrementing node has counted before.
+//!
+//! [`patch`]: distdb_store::causal::patch
+//! [`resolver`]: distdb_protocol::resolver
 
 mod clients;
 mod disk;

@@ -6,8 +6,8 @@
 //! order in which they were added.
 //!
 //! ```
-//! use common::backup::builder::{Builder, Entry, Item, Source};
-//! use common::{identity::ClusterId, key::Key, modes::Mode, value::Value};
+//! use distdb_protocol::{identity::ClusterId, key::Key, modes::Mode, value::Value};
+//! use distdb_store::backup::builder::{Builder, Entry, Item, Source};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut source = Source::new(ClusterId(1), "importer".parse()?, Mode::Raft, 1_800_000_000_000);
