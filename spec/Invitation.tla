@@ -7,7 +7,7 @@
 (* Raft is reduced to its guarantee: there is one log, a new leader may    *)
 (* truncate its uncommitted tail anywhere, and deposed leaders see a       *)
 (* prefix of it. The implementation is in                                  *)
-(* common/src/modes/raft/leadership/join_requests.rs.                       *)
+(* common/src/modes/raft/leadership/join_requests.rs.                      *)
 (***************************************************************************)
 EXTENDS Naturals, Sequences, FiniteSets
 

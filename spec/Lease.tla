@@ -7,7 +7,7 @@
 (* latest leader commits, and its successor may inherit its proposal. A    *)
 (* deposed leader goes on until it hears of a later term. Times are ages   *)
 (* up to TTL, so a behavior may last for any time. The implementation is   *)
-(* in common/src/modes/raft/leadership/leases.rs.                           *)
+(* in common/src/modes/raft/leadership/leases.rs.                          *)
 (***************************************************************************)
 EXTENDS Naturals, FiniteSets
 

@@ -5,7 +5,7 @@
 (*                                                                         *)
 (* Raft is reduced to atomic elections, and to copying whole logs. Each    *)
 (* entry stands for a write, and names the voters. The implementation is   *)
-(* in common/src/modes/raft/leadership/join_requests.rs.                    *)
+(* in common/src/modes/raft/leadership/join_requests.rs.                   *)
 (***************************************************************************)
 EXTENDS Naturals, Sequences, FiniteSets
 

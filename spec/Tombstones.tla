@@ -1,7 +1,8 @@
 ----------------------------- MODULE Tombstones -----------------------------
 (***************************************************************************)
 (* How members in broadcast mode compare their stores while they write,    *)
-(* and when they drop a tombstone (common/src/modes/broadcast/comparison.rs).    *)
+(* and when they drop a tombstone. The implementation is in                *)
+(* common/src/modes/broadcast/comparison.rs.                               *)
 (*                                                                         *)
 (* In a round, each node marks: it copies its store into a cut, and sends  *)
 (* a mark. A peer's writes go into the cut until that peer's mark arrives. *)

@@ -1,6 +1,6 @@
 # Turns the manual's generated page of operations into lines of the interface list. A test of
-# distdbctl keeps that page equal to the types in common::ops. Fields are named by their operation
-# and path, so the Rust types may be renamed.
+# distdbctl keeps that page equal to the types in distdb_protocol::ops. Fields are named by their
+# operation and path, so the Rust types may be renamed.
 #   jq --raw-input --slurp --raw-output --from-file operations.jq operations.md
 # IS_RECORDING is set when a release is recorded.
 

@@ -111,7 +111,7 @@ pub(crate) enum OutputFormat {
     Raw,
 }
 
-/// Defines a clap enum that mirrors an enum of `common`, with help texts for the command line.
+/// Defines a clap enum that mirrors an enum of `distdb_protocol`, and adds help texts.
 macro_rules! words {
     ($(#[$about:meta])* $name:ident: $of:ty { $($(#[$help:meta])* $word:ident,)* }) => {
         $(#[$about])*

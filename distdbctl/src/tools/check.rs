@@ -3,7 +3,7 @@
 //!
 //! In a [`run`], clients record their requests and answers while [`faults`] are injected. After the
 //! cluster has recovered, the history is checked, and a [`report`] is printed. The checkers for
-//! [`linearizable`] histories come from `common`, and do not depend on where a history was
+//! [`linearizable`] histories come from `distdb_store`, and do not depend on where a history was
 //! recorded.
 //!
 //! # Not done

@@ -15,10 +15,11 @@
 //!
 //! `sim N PROPERTY` runs up to N seeds of raft mode in the simulator, and `causal` and `broadcast`
 //! do so for the other modes; one seed must violate the property. `test NAME` runs the unit test
-//! with that name in `common` or its store, or here if it names a module; `cli NAME` and `daemon NAME` run one
-//! of those programs, and `real FILE::NAME` runs a test with real daemons. `live FLAGS` starts
-//! three real daemons, and `distdbctl check FLAGS` must fail in one of a few runs. `trace LAB N`
-//! validates the traces of N seeds with TLC; it may also be given as an additional line.
+//! with that name in `common` or `distdb-store`, or here if it names a module; `cli NAME` and
+//! `daemon NAME` run one of those programs, and `real FILE::NAME` runs a test with real daemons.
+//! `live FLAGS` starts three real daemons, and `distdbctl check FLAGS` must fail in one of a few
+//! runs. `trace LAB N` validates the traces of N seeds with TLC; it may also be given as an
+//! additional line.
 //!
 //! First, all checks must pass without a bug. `--sample N [SEED]` skips that step, because the tree
 //! has just been tested, and takes N of the bugs, chosen by the seed or else by the date. The tree

@@ -4,7 +4,7 @@
 //! a lease at the same entry, and wall clocks do not matter.
 //!
 //! An *unlogged* lease does not expire by that clock. It ends only through a log entry that names
-//! it, so its renewals need no log entries. See `raft_mode/leadership/leases.rs`.
+//! it, so its renewals need no log entries. See `common/src/modes/raft/leadership/leases.rs`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

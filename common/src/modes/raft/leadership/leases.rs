@@ -16,7 +16,7 @@
 //!    an expiry that was decided before it was applied.
 //! 6. If a full disk has no space to list the expired leases, and all have expired, one short entry
 //!    turns them into logged leases.
-//! 7. Ages and deadlines are in running time (`raft_mode/clock.rs`), so a stall does not count.
+//! 7. Ages and deadlines are in running time (`modes/raft/clock.rs`), so a stall does not count.
 //!
 //! ```text
 //!  client        leader                     voter                 next leader

@@ -1,5 +1,5 @@
 //! Compares random histories of a continuous backup with a model: the list of all states that the
-//! cluster had. `TEST_SEEDS=1000 cargo test -p common random_histories` runs more seeds.
+//! cluster had. `TEST_SEEDS=1000 cargo test -p distdb-store random_histories` runs more seeds.
 
 use distdb_protocol::ops::keys::Moment;
 use rand_chacha::ChaCha8Rng;
