@@ -46,6 +46,7 @@
 //!
 //! # Invariants
 //!
+//! - Determinism is enforced by `common/clippy.toml`, and by comparing repeated simulator runs.
 //! - State changes only in [`step::Protocol::step`] and `flush`.
 //! - No reply or message that promises durability leaves a node before the data is on disk. Such
 //!   effects are held back until [`step::Input::Durable`], or by [`step::Effects::commit`].

@@ -11,6 +11,11 @@
 //! 3. The leader sends a recent snapshot, so that most of that limit is left for new writes.
 //!
 //! The log on the disk is truncated as usual. None of this affects safety.
+//!
+//! # Invariants
+//!
+//! - A member that receives faster than the cluster writes catches up. `tests/tests/under_load.rs`
+//!   checks this.
 
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::status::MemberProgress;

@@ -6,6 +6,8 @@
 //! and the sequence number of its first frame, followed by [frames](super::frame). The header is
 //! synced together with the first frame. Segments are never reused, so unwritten parts are zeros.
 //!
+//! Each frame is synced before the next one is written, so only the last frame can be torn.
+//!
 //! Opening the log repairs the effects of a crash: a torn frame is overwritten with zeros, and a
 //! segment without a header is removed. The last frame is then written again and synced, because it
 //! may exist only in the page cache: its sync may have failed, or the process may have died before

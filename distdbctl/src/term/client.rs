@@ -1,4 +1,5 @@
-//! Sends requests to nodes, through the blocking driver of `distdb-client`.
+//! Sends requests to nodes, through the blocking driver of `distdb-client`. The sockets block
+//! because the startup time of `distdbctl` matters more than its throughput.
 //!
 //! A command has one client. It talks to the named node; if several are named, it fails over to the
 //! next. Simple requests use [`CliNodeClient::call`], which retries if that is safe. Long-running

@@ -16,6 +16,11 @@
 //!
 //! If the clock is wrong, a fixed gap is added instead. That gets past the history being restored,
 //! but not necessarily past those of earlier restores.
+//!
+//! # Invariants
+//!
+//! - Unless the clock is wrong, revisions never go back, through any number of restores and
+//!   recoveries, and never jump ahead of the clock.
 
 use std::ops::Range;
 use std::time::Duration;
