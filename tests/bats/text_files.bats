@@ -23,7 +23,10 @@ saved() {
         saved "$encoding" "$(cat session)" >edited
         ctl --session edited get value -o raw | cmp - file
     done
-    printf 'get UTF-8/a\n' | iconv -t UTF-16LE | ctl batch | grep -qx $'ok\tKöln'
+    for encoding in UTF-16LE UTF-32; do
+        expect 65 ctl batch < <(printf 'get UTF-8/a\n' | iconv -t $encoding)
+        [[ -z $output && $stderr == *'line 1 contains NUL'*iconv* ]]
+    done
     ctl call get "$(saved UTF-8 '{"key":"UTF-8/a"}')" | grep -q Köln
     expect 66 ctl batch -f <(printf '\xff\xfeg\0e')
     [[ $stderr == *UTF-16* ]]

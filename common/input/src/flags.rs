@@ -14,7 +14,6 @@ use crate::variables::Variables;
 /// Returns the parsed arguments, warnings about the environment, and the variables that
 /// were used. The callback `finish` can adjust the parsed arguments, for example according to
 /// whether a value came from a flag or from a variable.
-#[doc(hidden)]
 pub fn read<A: Parser>(
     words: &[OsString],
     finish: fn(&mut A, &ArgMatches),
@@ -41,7 +40,6 @@ pub fn read<A: Parser>(
 
 /// Returns whether the user typed `--node` but not `--socket`. In that case, the typed node name
 /// overrides a socket path from an environment variable.
-#[doc(hidden)]
 pub fn is_socket_overridden(matches: &ArgMatches) -> bool {
     let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
     is_typed("node") && !is_typed("socket")

@@ -8,11 +8,9 @@
 //! - [`text`] decodes the files and streams that people write.
 //! - [`flags`] makes enumerated values case-insensitive.
 
-#[doc(hidden)]
 pub mod address;
 pub mod duration;
 pub mod flags;
-#[doc(hidden)]
 pub mod path;
 pub mod size;
 pub mod text;

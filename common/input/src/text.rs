@@ -1,15 +1,12 @@
 //! Decodes text in the encodings that editors and shells save it in. Every file or stream that
 //! people write is read through this module.
 //!
-//! A byte order mark is dropped, and UTF-16 and UTF-32 are converted to UTF-8. All other bytes pass
-//! unchanged, so each file format decides how to treat line ends and invalid UTF-8. Stored values
-//! are data, not text, and are never decoded.
-
-mod encoding;
+//! Text is UTF-8, or UTF-16 with a byte order mark. The mark is dropped, and each file format
+//! decides how to treat line ends. Stored values are data, not text, and are never decoded.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-use crate::text::encoding::TextEncoding;
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 
 /// The byte order mark, as UTF-8.
 pub const MARK: &str = "\u{feff}";
@@ -19,68 +16,64 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// A reader that converts a stream of text to UTF-8. It never waits for more input than one line,
 /// so it also works for interactive input.
-#[derive(Debug)]
+///
+/// Reading fails with `InvalidData` at malformed input or a NUL, after the text before it.
 pub struct Decoder<R> {
     input: R,
-    /// The input's encoding; `None` until enough bytes have arrived to detect it.
-    encoding: Option<TextEncoding>,
+    decoder: encoding_rs::Decoder,
     /// A reusable buffer for reads from `input`.
     received: Vec<u8>,
-    /// The bytes that have been read, but not decoded yet.
-    raw: Vec<u8>,
-    text: Vec<u8>,
+    text: String,
     /// How many bytes of the decoded `text` the caller has consumed.
     taken: usize,
+    /// How many line ends have been decoded.
+    lines: usize,
+    /// What is wrong with the input that follows `text`.
+    fault: Option<String>,
     is_over: bool,
 }
 
 impl<R: Read> Decoder<R> {
     /// Creates a decoder of `input`, without reading from it yet.
     pub fn new(input: R) -> Self {
-        let received = vec![0; READ_BYTES];
         Self {
             input,
-            encoding: None,
-            received,
-            raw: Vec::new(),
-            text: Vec::new(),
+            decoder: UTF_8.new_decoder(),
+            received: vec![0; READ_BYTES],
+            text: String::new(),
             taken: 0,
+            lines: 0,
+            fault: None,
             is_over: false,
         }
     }
 
     /// Returns the decoded text that is buffered, and so available without blocking.
     pub fn buffer(&self) -> &[u8] {
-        &self.text[self.taken..]
+        &self.text.as_bytes()[self.taken..]
     }
 
-    fn decode(&mut self) -> io::Result<()> {
-        if self.encoding.is_none()
-            && let Some((encoding, mark_bytes)) = TextEncoding::detect(&self.raw, self.is_over)
-        {
-            self.raw.drain(..mark_bytes);
-            self.encoding = Some(encoding);
-        }
-        self.text.clear();
-        self.taken = 0;
-        let Some(encoding) = self.encoding else { return Ok(()) };
-        let is_valid = encoding.decode(&mut self.raw, &mut self.text);
-        // Report invalid input only after the valid text before it has been returned.
-        if self.text.is_empty() && (!is_valid || (self.is_over && !self.raw.is_empty())) {
-            let name = encoding.name();
-            return Err(invalid(format!(
-                "it is {name}, but damaged or truncated; save it as UTF-8"
-            )));
-        }
-        Ok(())
-    }
-
+    /// Replaces `text` by the result of one read.
     fn receive(&mut self) -> io::Result<()> {
-        match self.input.read(&mut self.received) {
-            Ok(0) => self.is_over = true,
-            Ok(count) => self.raw.extend_from_slice(&self.received[..count]),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+        let Self { input, decoder, received, text, .. } = self;
+        let count = input.read(received)?;
+        self.is_over = count == 0;
+        self.taken = 0;
+        text.clear();
+        let bytes_max = decoder.max_utf8_buffer_length_without_replacement(count);
+        text.reserve(bytes_max.expect("a read is short"));
+        let (result, _) =
+            decoder.decode_to_string_without_replacement(&received[..count], text, self.is_over);
+        let nul = text.find('\0');
+        text.truncate(nul.unwrap_or(text.len()));
+        self.lines += text.matches('\n').count();
+        let line = self.lines + 1;
+        if nul.is_some() {
+            self.fault = Some(format!("line {line} contains NUL; {NUL_HINT}"));
+        } else if result != DecoderResult::InputEmpty {
+            let encoding = decoder.encoding();
+            let hint = if encoding == UTF_8 { CONVERT_HINT } else { "it is damaged or truncated" };
+            self.fault = Some(format!("line {line} is not {}; {hint}", encoding.name()));
         }
         Ok(())
     }
@@ -89,11 +82,11 @@ impl<R: Read> Decoder<R> {
 impl<R: Read> BufRead for Decoder<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.buffer().is_empty() {
-            self.decode()?;
-            if self.is_over || !self.text.is_empty() {
-                break;
+            match &self.fault {
+                Some(fault) => return Err(invalid(fault.clone())),
+                None if self.is_over => break,
+                None => self.receive()?,
             }
-            self.receive()?;
         }
         Ok(self.buffer())
     }
@@ -111,34 +104,41 @@ impl<R: Read> Read for Decoder<R> {
     }
 }
 
-/// Reads all of `input` as text. Bytes that are not valid UTF-8 are kept as they are.
+/// Reads all of `input` as text.
 ///
 /// # Errors
 ///
-/// Fails if reading fails, and with `InvalidData` if the input is damaged UTF-16 or UTF-32, or if
-/// the text is longer than `bytes_max`.
-pub fn read(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    Decoder::new(input).take(bytes_max.saturating_add(1)).read_to_end(&mut text)?;
-    if text.len() as u64 > bytes_max {
-        return Err(invalid(format!("it is longer than the limit of {bytes_max} bytes")));
-    }
-    Ok(text)
+/// Fails if reading fails. Fails with `InvalidData` if the input is malformed or contains NUL,
+/// naming the line, and if the text is longer than `bytes_max`.
+pub fn read_to_string(input: impl Read, bytes_max: u64) -> io::Result<String> {
+    let text = read_up_to(Decoder::new(input), bytes_max)?;
+    Ok(String::from_utf8(text).expect("the decoder returns UTF-8"))
 }
 
-/// Reads all of `input` as text, which must be valid Unicode.
+/// Like [`read_to_string`], but passes an encoding such as Latin-1 through unchanged.
 ///
 /// # Errors
 ///
-/// Fails as [`read`] does, and with `InvalidData` if the text is not valid UTF-8. That error names
-/// the first invalid line.
-pub fn read_to_string(input: impl Read, bytes_max: u64) -> io::Result<String> {
-    String::from_utf8(read(input, bytes_max)?).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.split(|byte| *byte == b'\n').count();
-        invalid(format!("line {line} is not UTF-8; {CONVERT_HINT}"))
-    })
+/// As for [`read_to_string`], if the input has a byte order mark or contains NUL.
+pub fn read(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let bytes = read_up_to(input, bytes_max)?;
+    if Encoding::for_bom(&bytes).is_none() && !bytes.contains(&0) {
+        return Ok(bytes);
+    }
+    read_up_to(Decoder::new(&*bytes), u64::MAX)
 }
+
+fn read_up_to(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(invalid(format!("it is longer than the limit of {bytes_max} bytes")));
+    }
+    Ok(bytes)
+}
+
+const NUL_HINT: &str = "if it is UTF-32, or UTF-16 without a byte order mark, convert it, as in: \
+                        iconv -f UTF-16LE -t UTF-8";
 
 /// The advice for error messages about text that is not UTF-8.
 pub const CONVERT_HINT: &str = "save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8";
@@ -174,7 +174,7 @@ mod tests {
             text in "[ -~]\\PC{0,30}\r\n\\PC{0,9}",
             piece in 1..9_usize,
         ) {
-            for bytes in [saved(&text), saved(&format!("{MARK}{text}"))].concat() {
+            for bytes in saved(&text) {
                 let read = read_to_string(ChunkedReader(bytes.chunks(piece)), 999).expect("valid");
                 prop_assert_eq!(&read, &text);
             }
@@ -182,17 +182,21 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_pass_unchanged() {
-        for bytes in
-            [&b""[..], b"x", b"\xef\xbb", b"\xff", b"K\xf6ln\r\n", b"put k a\0b\0\n", &[0; 9]]
-        {
+    fn other_encodings_pass_unchanged_where_that_is_wanted() {
+        for bytes in [&b""[..], b"x", b"\xef\xbb", b"\xff", b"K\xf6ln\r\n"] {
             assert_eq!(read(bytes, 99).unwrap(), bytes);
         }
     }
 
     #[test]
-    fn utf16_without_a_mark_may_begin_in_another_script() {
-        assert_eq!(read_to_string(&*saved("ключ\n")[1], 99).unwrap(), "ключ\n");
+    fn nul_is_refused_with_the_way_to_convert_the_text() {
+        let utf32 = b"\xff\xfe\0\0a\0\0\0";
+        for bytes in [&b"a\0\n\0"[..], b"\0a\0\n", utf32, b"\0\0\xfe\xff\0\0\0a", b"put k a\0b"] {
+            let errors = [read(bytes, 99).unwrap_err(), read_to_string(bytes, 99).unwrap_err()];
+            for error in errors.map(|error| error.to_string()) {
+                assert!(error.starts_with("line 1 contains NUL") && error.contains("iconv"));
+            }
+        }
     }
 
     #[test]
@@ -222,14 +226,14 @@ mod tests {
         assert!(read(&b"abcd"[..], 3).is_err());
     }
 
-    /// In UTF-8, UTF-16 and UTF-32; little-endian first.
+    /// In UTF-8 without and with a mark, and in UTF-16 of both byte orders.
     fn saved(text: &str) -> Vec<Vec<u8>> {
+        let marked = format!("{MARK}{text}");
         vec![
             text.into(),
-            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
-            text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+            marked.clone().into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ]
     }
 

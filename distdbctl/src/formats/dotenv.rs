@@ -10,7 +10,7 @@ mod variables;
 
 use std::path::Path;
 
-use distdb_input::text::{self, CONVERT_HINT};
+use distdb_input::text;
 use distdb_store::backup::format::MAGIC;
 
 use crate::formats::dotenv::value::DotenvValue;
@@ -90,8 +90,7 @@ fn assignment<'a>(
         }
         _ => return Err(unknown_format(rest, line)),
     };
-    let foreign = || wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT);
-    let name = str::from_utf8(name).map_err(|_| foreign())?;
+    let name = str::from_utf8(name).map_err(|_| unknown_format(rest, line))?;
     if name == SOPS_NAME {
         return Err(encrypted());
     }
@@ -109,7 +108,6 @@ fn assignment<'a>(
         )));
     }
     outcome.map_err(refuse)?;
-    str::from_utf8(&raw[..raw.len() - rest.len()]).map_err(|_| foreign())?;
     variables.set(line, name, bytes);
     Ok(rest)
 }

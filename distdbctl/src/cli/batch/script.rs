@@ -5,7 +5,7 @@
 
 use std::io::{BufRead, Read};
 
-use distdb_input::text::{self, CONVERT_HINT};
+use distdb_input::text;
 use distdb_protocol::client::pipeline::Asked;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
@@ -42,8 +42,6 @@ pub(super) struct BatchScript {
 struct PartialBatchCommand {
     first_line: u64,
     bytes: usize,
-    /// The number of the command's first line that is not UTF-8, if any.
-    non_utf8_line: Option<u64>,
     form: BatchCommandSyntax,
 }
 
@@ -147,16 +145,8 @@ impl BatchScript {
                 if words.is_empty() {
                     return PipelineReadOutcome::Nothing;
                 }
-                match open.non_utf8_line {
-                    Some(line) if words.iter().any(|word| str::from_utf8(word).is_err()) => {
-                        let why = format!("it is not UTF-8; {CONVERT_HINT}");
-                        (Err(at_line(line, &why)), is_end_ambiguous)
-                    }
-                    Some(_) | None => {
-                        let check = |command: &_| self.checker.check(command);
-                        (line::command(&mut self.reader, check, words), is_end_ambiguous)
-                    }
-                }
+                let check = |command: &_| self.checker.check(command);
+                (line::command(&mut self.reader, check, words), is_end_ambiguous)
             }
         };
         match parsed {
@@ -192,13 +182,12 @@ impl PartialBatchCommand {
             [b'{', ..] => BatchCommandSyntax::Request(Vec::new(), JsonNesting::default()),
             _ => BatchCommandSyntax::Command(ShellWords::default()),
         };
-        Self { first_line, bytes: 0, non_utf8_line: None, form }
+        Self { first_line, bytes: 0, form }
     }
 
     /// Adds a line to the command, and returns whether the command is now complete.
     fn read(&mut self, line: &[u8], number: u64) -> Result<bool, CliError> {
         self.bytes += line.len();
-        self.non_utf8_line = self.non_utf8_line.or(str::from_utf8(line).err().map(|_| number));
         match &mut self.form {
             BatchCommandSyntax::Command(words) => {
                 words.read(line).map_err(|error| at_line(number, &error.to_string()))

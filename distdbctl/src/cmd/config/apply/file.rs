@@ -6,7 +6,6 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::ValueEnum;
-use distdb_input::text::CONVERT_HINT;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::value::Value;
@@ -86,10 +85,7 @@ fn parse(
         ConfigFileFormat::Toml => tree::toml::read,
         ConfigFileFormat::Yaml => tree::yaml::read,
     };
-    let text = str::from_utf8(&text).map_err(|error| {
-        let line = text[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        wrong(line as u64, "it is not UTF-8").with_hint(CONVERT_HINT)
-    })?;
+    let text = String::from_utf8_lossy(&text);
     let text = text.trim_start_matches(distdb_input::text::MARK).replace("\r\n", "\n");
     let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
     match &tree.shape {

@@ -4,7 +4,6 @@
 //! as "flat", with each field as a key, only if it is the entire input. Among other objects, it is
 //! more likely an entry with wrong field names.
 
-use distdb_input::text::CONVERT_HINT;
 use distdb_protocol::ops::failure::Failure;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -121,10 +120,7 @@ impl ImportDocumentReader {
     }
 
     fn read_json(&mut self, document: &ImportDocument) -> Result<(), CliError> {
-        let text = str::from_utf8(&document.text).map_err(|error| {
-            let line = document.line + newlines(&document.text[..error.valid_up_to()]);
-            wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
-        })?;
+        let text = &*String::from_utf8_lossy(&document.text);
         let mut lines = LineLocator { rest: text, line: document.line };
         if text.starts_with('{') {
             return self.object(text, parse(text, document.line)?, &mut lines);
