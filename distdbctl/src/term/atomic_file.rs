@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use tempfile::TempDir;
+use tempfile::{Builder, TempDir, TempPath};
 
 use crate::term::atomic_file::destination::{WriteDestinationKind, directory_of};
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions, copy_attributes};
@@ -34,7 +34,7 @@ pub(crate) struct AtomicFile {
     pub(crate) path: PathBuf,
     /// The path of the temporary file; `None` for a pipe, a device or an open descriptor, which is
     /// written directly.
-    pub(crate) unfinished: Option<PathBuf>,
+    pub(crate) unfinished: Option<TempPath>,
     file: File,
     unsynced_bytes: usize,
     /// If the file is a systemd unit: the hidden directory in which it is validated under its final
@@ -51,6 +51,7 @@ impl AtomicFile {
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
         let mut path = path.to_owned();
         let mut unfinished = None;
+        let mut is_file = false;
         // Duplicate stdout and stderr instead of opening their paths: a duplicate shares the file
         // offset, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
@@ -58,19 +59,27 @@ impl AtomicFile {
             WriteDestinationKind::File(real) => {
                 let mut name = OsString::from(prefix);
                 name.push(real.file_name().unwrap_or_default());
-                name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
-                let new = unfinished.insert(real.with_file_name(name));
+                name.push(".");
                 path = real;
-                OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
+                is_file = true;
+                let create = |new: &Path| {
+                    OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
+                };
+                let made = Builder::new()
+                    .prefix(&name)
+                    .suffix(UNFINISHED)
+                    .make_in(directory_of(&path), create)?;
+                let (file, new) = made.into_parts();
+                unfinished = Some(new);
+                Ok(file)
             }
             WriteDestinationKind::Stdout => copy(io::stdout().as_fd()),
             WriteDestinationKind::Stderr => copy(io::stderr().as_fd()),
             WriteDestinationKind::Descriptor => OpenOptions::new().append(true).open(&path),
             WriteDestinationKind::Special => OpenOptions::new().write(true).open(&path),
         });
-        let file = file.map_err(|error| match unfinished {
-            Some(_) => uncreatable(&path, &error),
-            None => unwritable(&path, &error),
+        let file = file.map_err(|error| {
+            if is_file { uncreatable(&path, &error) } else { unwritable(&path, &error) }
         })?;
         Ok(Self { path, unfinished, file, unsynced_bytes: 0, folder: None })
     }
@@ -118,17 +127,19 @@ impl AtomicFile {
         let old = self.unfinished.as_mut();
         let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
         let ending = Path::new(name).extension().unwrap_or_default();
-        let new = if UNIT_EXTENSIONS.split(' ').any(|extension| ending == extension) {
-            let folder = folder_for_unit(directory_of(old), name);
-            let folder = folder.map_err(|error| unwritable(&self.path, &error))?;
-            self.folder.insert(folder).path().join(name)
+        let directory = directory_of(old);
+        let rename = |new: &Path| fs::rename(&*old, new);
+        let moved = if UNIT_EXTENSIONS.split(' ').any(|extension| ending == extension) {
+            let folder = folder_for_unit(directory, name);
+            let folder =
+                self.folder.insert(folder.map_err(|error| unwritable(&self.path, &error))?);
+            Builder::new().prefix(name).rand_bytes(0).make_in(folder, rename)
         } else {
-            let mut new = OsString::from(format!(".{:016x}.", rand::random::<u64>()));
-            new.push(name);
-            old.with_file_name(new)
+            let mut suffix = OsString::from(".");
+            suffix.push(name);
+            Builder::new().prefix(".").rand_bytes(16).suffix(&suffix).make_in(directory, rename)
         };
-        fs::rename(&old, &new).map_err(|error| unwritable(&self.path, &error))?;
-        *old = new;
+        *old = moved.map_err(|error| unwritable(&self.path, &error))?.into_temp_path();
         Ok(old)
     }
 
@@ -158,18 +169,11 @@ impl AtomicFile {
     }
 }
 
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        // Ignore errors: after `finish`, the temporary file no longer exists.
-        let _ = self.unfinished.as_ref().map(fs::remove_file);
-    }
-}
-
 /// Creates a hidden subdirectory of `directory`, in which the new systemd unit `name` can be
 /// validated. It has symbolic links to the other units and their drop-ins, so that the validating
 /// command finds them too.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
-    let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
+    let folder = Builder::new().prefix(".distdb-").tempdir_in(directory)?;
     // Fill the new `folder` with links to the other systemd units in `directory`. The user's
     // command that checks the new unit may need them. If `directory` can't be listed, go on without
     // links: that command could not have listed it either.
