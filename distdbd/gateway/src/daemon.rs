@@ -8,6 +8,7 @@ use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
 use distdb_protocol::client::pipeline::id_of;
 use distdb_protocol::client::{Error, ErrorKind, decode};
+use distdb_protocol::ops::Id;
 use distdb_protocol::ops::agents::AGENT;
 use distdb_protocol::ops::condition::Condition;
 use distdb_protocol::ops::failure::ErrorCode;
@@ -15,9 +16,8 @@ use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
-use distdb_protocol::ops::status::{Hello, MemberProgress, Status};
+use distdb_protocol::ops::status::{MemberProgress, Status};
 use distdb_protocol::ops::urls::{MemberUrls, UrlsSet};
-use distdb_protocol::ops::{Id, etcd_auth, frame};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -62,14 +62,6 @@ pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
-    /// Whether the daemon accepts requests in the binary frame format, as well as JSON lines.
-    /// `false` also identifies an older daemon, which counts each watch towards its limit of open
-    /// requests.
-    pub(crate) has_frames: bool,
-    pub(crate) has_binary_keys: bool,
-    /// Whether requests must name their etcd user, so that the daemon checks that user's
-    /// permissions.
-    pub(crate) has_auth: bool,
     /// Whether the daemon is an agent: it stores no keys, and only relays requests to a cluster
     /// member. An agent is not in the member list, so the gateway publishes no client URLs for it.
     pub(crate) is_agent: bool,
@@ -82,44 +74,13 @@ impl DaemonConnection {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = NodeLineReader::open(config, &mut 0)?;
-        let mut daemon = Self {
-            lines,
-            writer,
-            is_stopping: false,
-            has_frames: false,
-            has_binary_keys: false,
-            has_auth: false,
-            is_agent: false,
-            returned_at: None,
-        };
+        let mut daemon =
+            Self { lines, writer, is_stopping: false, is_agent: false, returned_at: None };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
-        let mut status = if_ready(daemon.request(Request::Status).await?)?;
-        if status.progress.is_none() {
-            daemon.catch_up().await?;
-            status = if_ready(daemon.request(Request::Status).await?)?;
-        }
-        let hello: Hello = daemon.request(Request::Hello).await?;
-        daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
-        daemon.has_binary_keys =
-            hello.features.iter().any(|feature| feature == distdb_protocol::key::FEATURE);
+        let status = if_ready(daemon.request(Request::Status).await?)?;
         daemon.is_agent = status.role == AGENT;
-        // Send the etcd user's name with each request if the daemon can check users' permissions.
-        // From cluster version 3 on, users may exist, so send it even to a daemon that is too old
-        // to check. That daemon then refuses the request, which is safer than serving it unchecked.
-        daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
-            || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))
-    }
-
-    /// Waits until the node has applied all committed writes, by doing a linearizable read. This is
-    /// needed for distdbd 0.3.0, which reports that it is ready before it has caught up.
-    async fn catch_up(&mut self) -> Result<(), Error> {
-        use ErrorCode::{Denied, ModeMismatch, UnknownOp};
-        match self.read(Read::Linearizable).await {
-            Err(error) if matches!(error.code(), Some(Denied | ModeMismatch | UnknownOp)) => Ok(()),
-            outcome => outcome,
-        }
     }
 
     /// Waits until the daemon closes the connection. If the daemon announces its shutdown
@@ -143,7 +104,7 @@ impl DaemonConnection {
             || self.writer.as_ref().peer_cred().is_ok_and(|peer| peer.uid() == ours.as_raw())
     }
 
-    /// Polls the daemon's status, and records its term, version, revision and leader in `node`.
+    /// Polls the daemon's status, and records its term, revision and leader in `node`.
     /// Returns the reason when the daemon stops serving.
     pub(crate) async fn follow(&mut self, node: &NodeHandle) -> Error {
         loop {
@@ -158,7 +119,6 @@ impl DaemonConnection {
                 Err(error) => return error,
             };
             node.note_term(status.term, status.ready);
-            node.note_version(&status);
             node.note_revision(status.revision);
             node.leader.on_status(status.leader.is_some());
             let pause = if status.leader.is_some() { POLL } else { POLL_EAGER };
@@ -184,16 +144,16 @@ impl DaemonConnection {
         if status.ready || is_unfit(&status) {
             return if_ready(status);
         }
-        match self.read(Read::Stale).await {
+        match self.read_stale().await {
             Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error),
             Ok(()) | Err(_) => Ok(status),
         }
     }
 
-    /// Reads an empty range, to test whether the daemon serves reads of the consistency `read`.
-    async fn read(&mut self, read: Read) -> Result<(), Error> {
+    /// Reads an empty range, to test whether the daemon serves stale reads.
+    async fn read_stale(&mut self) -> Result<(), Error> {
         let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
-        scan.read = Some(read);
+        scan.read = Some(Read::Stale);
         self.request::<Page>(Request::Scan(scan)).await.map(drop)
     }
 
@@ -206,8 +166,7 @@ impl DaemonConnection {
     /// Reads the next line from the daemon. Returns `None` if the line answers the gateway's
     /// long-poll for the daemon's shutdown.
     ///
-    /// A successful answer to that long-poll sets `is_stopping`. An error does not, because distdbd
-    /// 0.3.0 does not know the request and refuses it.
+    /// A successful answer to that long-poll sets `is_stopping`.
     async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let line = self.lines.next().await.map_err(|_| closed())?;
         if id_of(&line) != Some(STOP_NOTICE) {
@@ -247,17 +206,6 @@ fn if_ready(status: Status) -> Result<Status, Error> {
     }
     let message = format!("the daemon is not ready: {}", status.reason);
     Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
-}
-
-/// Fails with advice if the cluster version is below 2. The gateway writes through transactions,
-/// which need version 2.
-pub(crate) fn check_version(status: &Status) -> Result<(), &'static str> {
-    let advice = "the cluster is not at version 2; upgrade it, and run distdbctl upgrade finalize";
-    if status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 2) {
-        Ok(())
-    } else {
-        Err(advice)
-    }
 }
 
 fn closed() -> Error {

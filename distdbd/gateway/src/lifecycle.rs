@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::permissions;
 use crate::args::{Args, NO_URL};
-use crate::daemon::{self, DaemonConnection, POLL_EAGER, check_version};
+use crate::daemon::{self, DaemonConnection, POLL_EAGER};
 use crate::metrics;
 use crate::node::{GatewaySettings, NodeHandle};
 use crate::server::{self, SharedServerState};
@@ -122,9 +122,6 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Gatewa
         };
         let Some(opened) = stop.run_until_cancelled(opened).await else { return Ok(()) };
         let (daemon, status, listener) = opened?;
-        if let Err(reason) = check_version(&status) {
-            tracing::warn!("writes will be refused: {reason}");
-        }
         let settings = settings(args, config.clone(), port.address, &daemon, &status);
         let urls = settings.client_urls.join(",");
         let node = Arc::new(NodeHandle::new(settings, &status, server.read_budget()));
@@ -252,14 +249,11 @@ fn settings(
         args.max_watches.map_or(default, usize::from)
     };
     GatewaySettings {
-        config: if daemon.has_frames { config.frames() } else { config },
+        config: config.frames(),
         client_urls,
-        may_continue: daemon.has_frames,
-        has_binary_keys: daemon.has_binary_keys,
-        has_auth: daemon.has_auth,
         token_ttl: args.auth_token_ttl,
         txn_ops_max: args.max_txn_ops,
-        watches_max: limit(daemon.is_trusting() || daemon.has_frames),
+        watches_max: limit(true),
         waiters_max: limit(daemon.is_trusting()),
         progress_interval: args.progress_interval,
     }

@@ -4,24 +4,22 @@
 pub(crate) mod batching;
 pub(crate) mod caller;
 pub(crate) mod leader_monitor;
-mod text_only;
 pub(crate) mod watch_feed;
 pub(crate) mod watch_inbox;
 mod watch_message;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use distdb_client::Config;
 use distdb_client::tokio::Client;
 use distdb_protocol::client::Error;
-use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::put_many::PlainPut;
 use distdb_protocol::ops::reply::Served;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::Scan;
-use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::status::{RaftStatus, Status as NodeStatus};
 use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 use serde::de::DeserializeOwned;
@@ -45,14 +43,11 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 /// on the node's local, possibly stale state.
 pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
-/// The gateway's settings, from its flags and from the features of the daemon.
+/// The gateway's settings.
 #[derive(Debug, Clone)]
 pub(crate) struct GatewaySettings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
-    /// Whether the gateway has the daemon check the permissions of etcd users. This is `false` only
-    /// if the cluster is too old to have etcd users.
-    pub(crate) has_auth: bool,
     pub(crate) token_ttl: Duration,
     pub(crate) txn_ops_max: usize,
     pub(crate) watches_max: usize,
@@ -61,12 +56,6 @@ pub(crate) struct GatewaySettings {
     /// count towards `watches_max`.
     pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
-    /// Whether the daemon lets an interrupted watch resume at a revision that was just compacted
-    /// (the field `continues` of `watch_range`). The gateway uses that for watches that it has
-    /// paused because their client read too slowly.
-    pub(crate) may_continue: bool,
-    /// Whether the daemon accepts binary keys and ranges in bytes.
-    pub(crate) has_binary_keys: bool,
 }
 
 /// The gateway's connections to its node, and what it knows of the node's state.
@@ -79,7 +68,6 @@ pub(crate) struct NodeHandle {
     cluster: u64,
     term: AtomicU64,
     revision: AtomicU64,
-    cluster_version: AtomicU32,
     /// Whether the most recent write that stores data has failed because the storage quota was
     /// exceeded.
     was_quota_refused: AtomicBool,
@@ -111,7 +99,6 @@ impl NodeHandle {
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
             term: status.term.into(),
             revision: status.revision.into(),
-            cluster_version: version_of(status).into(),
             was_quota_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             puts: PendingBatches::default(),
@@ -142,25 +129,6 @@ impl NodeHandle {
         if is_current {
             self.term.fetch_max(term, Ordering::Relaxed);
         }
-    }
-
-    pub(crate) fn note_version(&self, status: &NodeStatus) {
-        self.cluster_version.store(version_of(status), Ordering::Relaxed);
-    }
-
-    pub(crate) fn cluster_version(&self) -> u32 {
-        self.cluster_version.load(Ordering::Relaxed)
-    }
-
-    /// Whether the cluster version is high enough for `request`.
-    pub(crate) fn supports(&self, request: &Request) -> bool {
-        request.version() <= self.cluster_version()
-    }
-
-    /// Returns the key range `span` in a form that the daemon can watch. For an older daemon
-    /// without binary keys, the range's bounds are converted from bytes to text.
-    pub(crate) fn to_watch(&self, span: Span) -> Span {
-        if self.settings.has_binary_keys { span } else { text_only::span(&span) }
     }
 
     /// Builds the header of an etcd response at `revision`.
@@ -261,36 +229,6 @@ impl CallContext {
         &self,
         request: Request,
     ) -> Result<(R, u64), Error> {
-        if self.node.cluster_version.load(Ordering::Relaxed) <= text_only::VERSION_MAX {
-            return Box::pin(self.request_of_old_cluster(request)).await;
-        }
-        self.send(request).await
-    }
-
-    /// Sends a request when the cluster, as far as the gateway knows, is too old for binary keys.
-    ///
-    /// The cluster may have been upgraded in the meantime, and only the leader can tell. So if the
-    /// local daemon supports binary keys, the request is first sent unchanged. After a version
-    /// error, it is converted to UTF-8 keys and sent again.
-    async fn request_of_old_cluster<R: DeserializeOwned>(
-        &self,
-        request: Request,
-    ) -> Result<(R, u64), Error> {
-        if self.node.settings.has_binary_keys {
-            if !request.is_binary() {
-                return self.send(request).await;
-            }
-            match self.send(request.clone()).await {
-                Err(error)
-                    if error.code() == Some(ErrorCode::Version)
-                        && error.applied() == Applied::No => {}
-                outcome => return outcome,
-            }
-        }
-        self.send(text_only::request(request)?).await
-    }
-
-    async fn send<R: DeserializeOwned>(&self, request: Request) -> Result<(R, u64), Error> {
         let is_late = self.node.writes_until.get().is_some_and(|until| *until <= Instant::now());
         if is_late && request.may_change() {
             return Err(stopping());
@@ -335,10 +273,6 @@ fn is_unavailable(error: &Error) -> bool {
     // Rule out `Denied` first, only to avoid a side effect: `Status::from` would log a warning for
     // it.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
-}
-
-pub(crate) fn version_of(status: &NodeStatus) -> u32 {
-    status.raft.as_ref().map_or(0, |raft| raft.cluster_version)
 }
 
 pub(crate) fn stopping() -> Error {

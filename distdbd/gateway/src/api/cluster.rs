@@ -8,7 +8,7 @@ use distdb_protocol::ops::urls::{ListedMember, MemberList};
 
 use crate::api::auth::{self, MethodAuthRequirement};
 use crate::api::kv;
-use crate::api::version::EtcdVersion;
+use crate::api::version;
 use crate::node::CallContext;
 use crate::proto::{AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use crate::proto::{DefragmentRequest, DefragmentResponse, MoveLeaderRequest, MoveLeaderResponse};
@@ -63,11 +63,10 @@ pub(crate) async fn status(
     errors.extend(context.node.lacks_space(&status).then(alarm));
     let db_size = db_bytes(&status).cast_signed();
     let raft = status.raft.as_ref();
-    let version = EtcdVersion::of(context.node.cluster_version());
     let quota = raft.and_then(|raft| raft.quota_bytes?.try_into().ok()).unwrap_or(i64::MAX);
     Ok(StatusResponse {
         header: context.node.latest_header(),
-        version: version.server.to_owned(),
+        version: version::SERVER.to_owned(),
         db_size,
         leader: leader.map_or(0, |leader| leader.member.id.0),
         raft_index: status.commit_index,
@@ -76,9 +75,9 @@ pub(crate) async fn status(
         errors,
         db_size_in_use: db_size,
         is_learner: !votes(&status.role),
-        storage_version: version.storage.unwrap_or_default().to_owned(),
-        db_size_quota: if version == EtcdVersion::V3_6 { quota } else { 0 },
-        downgrade_info: (version == EtcdVersion::V3_6).then(Default::default),
+        storage_version: version::CLUSTER.to_owned(),
+        db_size_quota: quota,
+        downgrade_info: Some(Default::default()),
     })
 }
 
@@ -147,7 +146,6 @@ pub(crate) async fn move_leader(
 pub(crate) async fn node_status(context: &CallContext) -> Result<NodeStatus, Status> {
     let status: NodeStatus = context.request(Request::Status).await?;
     context.node.note_term(status.term, status.ready);
-    context.node.note_version(&status);
     context.node.note_revision(status.revision);
     Ok(status)
 }

@@ -1,12 +1,9 @@
 //! etcd's Hash and HashKV calls: a checksum of this member's own copy of the keys.
 
-use distdb_protocol::client::Error;
-use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::Read;
-use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::scan::Scan;
 
 use crate::api::keys::{self, ZERO};
-use crate::api::version::EtcdVersion;
 use crate::api::{cluster, kv};
 use crate::node::CallContext;
 use crate::proto::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
@@ -33,33 +30,18 @@ pub(crate) async fn hash_kv(
     scan.revision = u64::try_from(revision).ok().filter(|revision| *revision > 0);
     scan.read = Some(Read::Stale);
     scan.checksum = Some(INITIAL_HASH);
-    let (mut page, latest) = checksum_page(&context, scan.clone()).await?;
+    let (mut page, latest) = kv::read_locally(&context, scan.clone()).await?;
     let hashed = page.revision.unwrap_or(latest);
     while let Some(rest) = scan.rest(&page) {
-        (page, _) = checksum_page(&context, rest).await?;
+        (page, _) = kv::read_locally(&context, rest).await?;
     }
     let floor = cluster::node_status(&context).await?.raft.map(|raft| raft.floor);
-    let is_3_6 = EtcdVersion::of(context.node.cluster_version()) == EtcdVersion::V3_6;
     Ok(HashKvResponse {
         header: context.node.header(latest),
         hash: page.checksum.unwrap_or(INITIAL_HASH),
         compact_revision: floor
             .filter(|floor| *floor > 1)
             .map_or(NEVER_COMPACTED, u64::cast_signed),
-        hash_revision: if is_3_6 { hashed.cast_signed() } else { 0 },
+        hash_revision: hashed.cast_signed(),
     })
-}
-
-/// Reads the checksum of one page of keys, and returns it with the store's revision. distdbd before
-/// 0.5.0 can't compute checksums, and answers `BadRequest`. The gateway then fetches the keys and
-/// values, and computes the checksum itself.
-async fn checksum_page(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
-    match kv::read_locally(context, scan.clone()).await {
-        Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-            let initial = scan.checksum.take().unwrap_or(INITIAL_HASH);
-            let (page, latest) = kv::read_locally(context, scan).await?;
-            Ok((page.into_checksum(initial), latest))
-        }
-        outcome => outcome,
-    }
 }

@@ -46,7 +46,7 @@ pub(crate) async fn grant(
     let drawn = || LeaseId(distdb_client::raw::random() >> 2 | 1 << 62);
     let lease = Some(keys::lease(request.id).unwrap_or_else(drawn));
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
-    let grant = unlogged(&context, Request::LeaseGrant(grant));
+    let grant = Request::LeaseGrantUnlogged(grant);
     let (_, revision) = context.request_at::<Lease>(grant).await?;
     let header = context.node.header(revision);
     let id = keys::lease_id(lease);
@@ -108,9 +108,7 @@ async fn renew(
     // revoked.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
-        Some(lease) => {
-            if_alive(context.request(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
-        }
+        Some(lease) => if_alive(context.request(Request::LeaseKeepAliveUnlogged(lease)).await)?,
         None => {
             Box::pin(auth::require(&context, MethodAuthRequirement::Login)).await.map(|()| None)?
         }
@@ -162,13 +160,6 @@ pub(crate) async fn leases(
     all.sort_unstable();
     let leases = all.into_iter().map(|(_, lease)| LeaseStatus { id: keys::lease_id(Some(lease)) });
     Ok(LeaseLeasesResponse { header: context.node.latest_header(), leases: leases.collect() })
-}
-
-/// Converts a lease grant or renewal to its "unlogged" form, for which renewals are kept in memory
-/// instead of the Raft log, as in etcd. Returns `request` unchanged if the cluster version is too
-/// old for that.
-fn unlogged(context: &CallContext, request: Request) -> Request {
-    request.to_unlogged().filter(|variant| context.node.supports(variant)).unwrap_or(request)
 }
 
 /// The lease's granted TTL in seconds, at least 1. A lease from `distdbctl` may be shorter than a

@@ -186,8 +186,7 @@ pub(super) async fn next_change(
     read: &Option<ResponseHeader>,
 ) -> Result<i64, Status> {
     let _counted = context.node.admit_waiter()?;
-    let watch =
-        Watch::span(context.node.to_watch(span)).from(revision_of(read).cast_unsigned() + 1);
+    let watch = Watch::span(span).from(revision_of(read).cast_unsigned() + 1);
     let waited = async {
         let mut watcher = context.node.client().watch(watch).await?;
         while let Some(changes) = watcher.next().await {

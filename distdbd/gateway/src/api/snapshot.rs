@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use crate::api::version::EtcdVersion;
+use crate::api::version;
 use crate::node::CallContext;
 use crate::proto::{SnapshotRequest, SnapshotResponse};
 use crate::status::{Code, Status};
@@ -55,7 +55,7 @@ pub(crate) async fn snapshot(
     let mut source = BackupChunkReader { config, lines, writer };
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
-    let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
+    let version = version::CLUSTER;
     // The snapshot's total size is unknown, so `remaining_bytes` is only a lower bound. It must
     // stay above 0 until the last message, because clients stop reading at 0.
     let response = |blob: &[u8], remaining_bytes: usize| SnapshotResponse {

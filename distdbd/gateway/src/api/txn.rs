@@ -24,9 +24,6 @@ use crate::status::{Code, Status};
 /// is smaller.
 const FULL_BRANCHES_MAX: usize = 4;
 
-/// The first cluster version in which a transaction may have more than [`STEPS_MAX`] steps.
-const LONG_TXN_VERSION: u32 = 4;
-
 pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<TxnResponse, Status> {
     check_txn(&request, context.node.settings.txn_ops_max)?;
     let transaction = transaction_of(&request)?;
@@ -58,20 +55,14 @@ fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Statu
     if count > FULL_BRANCHES_MAX * node.settings.txn_ops_max {
         return Err(Status::TOO_MANY_OPS);
     }
-    // Find out which size limit the transaction exceeds, if any, and describe it for the error
-    // message. A failure of `check` must be about size, because the caller has validated everything
-    // else.
-    let limit = if transaction.check().is_err() {
-        format!(
-            "{STEPS_MAX} comparisons and as many operations, or {PLAIN_STEPS_MAX} operations \
-             without ranges, prev_kv and ignore_value"
-        )
-    } else if node.cluster_version() < LONG_TXN_VERSION {
-        format!("{STEPS_MAX} until 'distdbctl upgrade finalize' enables version {LONG_TXN_VERSION}")
-    } else {
+    // A failure of `check` must be about size, because the caller has validated everything else.
+    if transaction.check().is_ok() {
         return Ok(());
-    };
-    let message = format!("too many operations in txn request: all branches may have {limit}");
+    }
+    let message = format!(
+        "too many operations in txn request: all branches may have {STEPS_MAX} comparisons and as \
+         many operations, or {PLAIN_STEPS_MAX} operations without ranges, prev_kv and ignore_value"
+    );
     Err(Status::own(Code::InvalidArgument, message))
 }
 

@@ -348,7 +348,7 @@ impl WatchStream {
     fn on_begun(&mut self, id: i64, revision: u64) {
         self.node.note_revision(revision);
         let revision = self.confirm(id, revision).unwrap_or(revision);
-        self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision, &self.node));
+        self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision));
     }
 
     /// Sends the client the `created` response for watch `id`, and returns the revision in its

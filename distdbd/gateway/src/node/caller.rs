@@ -42,7 +42,7 @@ impl CallPrincipal {
     }
 
     /// Attaches the client's etcd user to a request about keys, leases or users, so that the daemon
-    /// checks that user's permissions. A daemon that is too old for that check refuses the request.
+    /// checks that user's permissions.
     ///
     /// Requests about the cluster itself are returned unchanged, because the gateway has already
     /// authorized them (by the method's `MethodAuthRequirement`).

@@ -218,7 +218,6 @@ fn identify(
     let settings = &connection.node.settings;
     let anonymous = CallPrincipal::Anonymous(connection.client.ip());
     let (identity, token) = match token_of(headers, format) {
-        _ if !settings.has_auth => return (CallPrincipal::Gateway, None),
         _ if rule == MethodAuthRequirement::Open => (None, None),
         Some(token) => (connection.server.tokens.known(token, settings.token_ttl), Some(token)),
         None => (connection.certified.get().filter(|_| format == WireFormat::Grpc).cloned(), None),

@@ -13,13 +13,13 @@ use hyper::{Method, StatusCode};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::api::version::EtcdVersion;
+use crate::api::version;
 use crate::api::{cluster, kv, permissions};
-use crate::daemon::{check_version, is_unfit};
+use crate::daemon::is_unfit;
 use crate::metrics;
 use crate::node::leader_monitor::LeaderPresence;
-use crate::node::{CallContext, NodeHandle, version_of};
-use crate::server::scrape::{scrape, try_request};
+use crate::node::{CallContext, NodeHandle};
+use crate::server::scrape::scrape;
 use crate::wire::response::{HttpResponse, plain};
 
 /// How long a health probe waits for the daemon or a majority. This is longer than an election
@@ -42,15 +42,7 @@ pub(super) async fn answer(
     let has = |pair: &str| query().any(|given| given == pair);
     let is_get = matches!(head.method, Method::GET | Method::HEAD);
     Ok(match if is_get { head.uri.path() } else { "" } {
-        "/version" => {
-            let version = match &context {
-                Some(context) => context.node.cluster_version(),
-                None => try_request(&daemon, Request::Status).await.as_ref().map_or(0, version_of),
-            };
-            let text =
-                serde_json::to_string(&EtcdVersion::of(version)).expect("it has only strings");
-            plain(StatusCode::OK, JSON, text)
-        }
+        "/version" => plain(StatusCode::OK, JSON, version::json()),
         "/metrics" => {
             let text = scrape(&daemon, context.as_ref().map(|context| &*context.node)).await;
             plain(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
@@ -195,9 +187,6 @@ async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Resul
     let status = cluster::node_status(context).await.map_err(|error| error.to_string())?;
     if is_unfit(&status) {
         return Err(status.reason);
-    }
-    if needs.majority {
-        check_version(&status)?;
     }
     if needs.permission {
         permissions::check_any(context).await?;

@@ -12,7 +12,7 @@ use distdb_service::metrics::MetricsPage;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{db_bytes, votes};
-use crate::api::version::EtcdVersion;
+use crate::api::version;
 use crate::metrics;
 use crate::node::NodeHandle;
 use crate::node::leader_monitor::LeaderPresence;
@@ -64,7 +64,7 @@ fn write_member(status: &Status, page: &mut MetricsPage) {
 
 fn write_store(status: &Status, page: &mut MetricsPage) {
     let Some(raft) = &status.raft else { return };
-    let EtcdVersion { server, cluster, .. } = EtcdVersion::of(raft.cluster_version);
+    let (server, cluster) = (version::SERVER, version::CLUSTER);
     page.family("etcd_server_version", "gauge", "The version of etcd that is reported.");
     page.sample(format_args!(r#"{{server_version="{server}"}}"#), 1);
     page.family("etcd_cluster_version", "gauge", "The same for the cluster.");

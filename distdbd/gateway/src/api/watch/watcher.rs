@@ -73,7 +73,7 @@ impl EtcdWatchState {
             return Err("mvcc: watcher range is empty".to_owned());
         }
         let span = keys::span(key, end).map_err(|status| reason(&status))?;
-        let mut request = WatchRange::new(node.to_watch(span));
+        let mut request = WatchRange::new(span);
         request.from = Some(start).filter(|start| *start > 0);
         request.previous = create.prev_kv;
         let is_wanted = |kind: &EventKind| {
@@ -136,8 +136,8 @@ impl EtcdWatchState {
 
     /// Notes that the daemon has started this watch while the store was at `revision`. If the
     /// client gave no start revision, the watch begins at `revision + 1`.
-    pub(super) fn on_begun(&mut self, revision: u64, node: &NodeHandle) {
-        self.request.continues = node.settings.may_continue;
+    pub(super) fn on_begun(&mut self, revision: u64) {
+        self.request.continues = true;
         self.is_running = true;
         self.replay_start.take_if(|start| *start > revision);
         if self.request.from.is_none() {
