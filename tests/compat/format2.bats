@@ -282,16 +282,6 @@ is_down() {
     [[ $stderr == *'have left raft mode, up to 2 changes'* ]]
 }
 
-@test "backup --follow and watch --initial say what works with an old daemon" {
-    start_old node1 --bootstrap
-    one mode set c/ causal
-    one put c/k 1
-    expect 76 one backup --follow directory
-    [[ $stderr == *'use distdbctl backup FILE'* ]]
-    expect 10 one watch c/ --prefix --initial
-    [[ $stderr == *'--initial only in raft mode; omit it'* && $stderr != *'start again'* ]]
-}
-
 @test "today's daemon refuses the directory with the steps, and the old one still opens it" {
     start_old node1 --bootstrap
     one put name alice
@@ -307,35 +297,4 @@ is_down() {
     diff -r data-node1 copy
     start_old node1
     eventually holds node1 name alice
-}
-
-@test "today's distdbctl exports from an old daemon, and makes up nothing that it was not told" {
-    start_old node1 --bootstrap
-    one put name alice
-    expect 0 one export
-    [ "${lines[0]}" = '{"key":"name","mode":"raft","value":"alice"}' ]
-    [ "$(one status -o json | jq '.raft | has("seats")')" = false ]
-    [ "$(one status | cut -f 23)" = $'cluster_version\n-' ]
-    [ "$(one members -o json | jq 'has("key")')" = false ]
-    [ "$(DISTDB_SESSION=session one get name)" = alice ]
-}
-
-# The events of a watch with `events`, up to the put of `end`.
-filtered() {
-    local node=$1 kinds=$2
-    ctl --node "$node" put a 1
-    ctl --node "$node" delete a
-    ctl --node "$node" put end 1
-    background ctl --node "$node" call watch "{\"prefix\":\"\",\"from\":1,\"events\":$kinds}" >"$node.lines"
-    eventually grep -q '"key":"end"' "$node.lines"
-    jq -r '.events[]? | .type + " " + .key' "$node.lines" >"$node.events"
-}
-
-@test "the events of a watch mean the same to the old daemon and to today's" {
-    start_old node1 --bootstrap
-    start_node new --bootstrap
-    filtered node1 '["put"]'
-    filtered new '["put"]'
-    [ "$(cat new.events)" = $'put a\nput end' ]
-    diff node1.events new.events
 }

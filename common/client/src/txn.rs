@@ -20,8 +20,7 @@ use crate::key_value::{
 /// [`Txn::otherwise`]. All writes of a transaction get the same revision.
 ///
 /// A `Txn` converts into an [`Op`], so transactions can be nested. All conditions see the state
-/// before the outermost transaction. Nesting, ranges, and puts that keep a value or a lease need
-/// cluster version 2.
+/// before the outermost transaction.
 ///
 /// # Examples
 ///
@@ -74,8 +73,7 @@ impl Txn {
         self
     }
 
-    /// Protects the transaction with `token`, the fencing token of a lock. This needs cluster
-    /// version 3.
+    /// Protects the transaction with `token`, the fencing token of a lock.
     ///
     /// If the lock has since passed to a later holder, neither branch is applied. The transaction
     /// then fails with the same error as a write with [`Put::fence`].

@@ -9,7 +9,6 @@ use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
-use crate::cmd::cluster::upgrade::{self, UpgradeCommand};
 use crate::cmd::cluster::{access, backup, bridge, explain, secret, wait};
 use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
@@ -81,7 +80,6 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Render(render) => render::render(globals, &render, output),
         Command::Rollout(args) => rollout::show(globals, &args, output),
         Command::Explain(args) => explain::run(&mut client()?, &args, output),
-        Command::Upgrade(UpgradeCommand::Finalize) => upgrade::run(&mut client()?, output),
         Command::Compact(args) => compact::run(&mut client()?, &args, output),
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusArgs { all: true }) => status::status_of_all(globals, output),

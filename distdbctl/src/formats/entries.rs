@@ -124,8 +124,8 @@ impl ImportEntries {
             .map_err(|error| wrong(ErrorCode::TooLarge, error.to_string()))?;
         let whole = whole.map_err(|error| wrong(ErrorCode::BadRequest, error.to_string()))?;
         if whole.is_binary() && !self.takes_binary {
-            let why = "a binary key needs raft mode and cluster version 3 (upgrade finalize)";
-            return Err(wrong(ErrorCode::Version, why.to_owned()));
+            let why = "a binary key needs raft mode";
+            return Err(wrong(ErrorCode::ModeMismatch, why.to_owned()));
         }
         self.has_had_any = true;
         let entry = ImportEntry {

@@ -94,17 +94,15 @@ fn count_request(span: Span, at: Option<Moment>) -> Request {
 }
 
 /// Whether any binary (non-text) key has `prefix`. Also returns `false` if the node does not
-/// support the request, at all or in the prefix's replication mode.
+/// support the request in the prefix's replication mode.
 pub(crate) fn has_any(
     client: &mut CliNodeClient,
     prefix: &str,
     at: Option<Moment>,
 ) -> Result<bool, CliError> {
-    use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
+    use ErrorCode::{BadRequest, ModeMismatch};
     match client.call::<Page>(&count_request(Span::prefix(prefix), at)) {
-        Err(CliError {
-            code: CliErrorCode::Node(BadRequest | ModeMismatch | UnknownOp), ..
-        }) => Ok(false),
+        Err(CliError { code: CliErrorCode::Node(BadRequest | ModeMismatch), .. }) => Ok(false),
         page => Ok(page?.omitted.is_some()),
     }
 }

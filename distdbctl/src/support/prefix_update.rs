@@ -18,7 +18,6 @@ use distdb_protocol::ops::reply::{Difference, Item, List};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
-use distdb_protocol::ops::status::Status;
 use distdb_protocol::ops::transaction::{
     Assign, Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, Transacted, Transaction,
 };
@@ -30,7 +29,7 @@ use crate::support::rollout::halts;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
+use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
@@ -140,22 +139,12 @@ impl PrefixSnapshot {
             return Ok(CliExitCode::DONE);
         }
         let request = self.request(&changes, wanted).map_err(|error| error.applied(Applied::No))?;
-        let is_large = changes.len() > STEPS_MAX;
-        let explain = |error| if is_large { error } else { self.explain(error) };
-        // Check the cluster version before sending. An older daemon would reject a large
-        // transaction as too large, without saying that an upgrade would help.
-        if (is_dry_run || is_large)
-            && let Some(raft) = client.call::<Status>(&Request::Status)?.raft
-        {
-            let checked = request.check_version(raft.cluster_version);
-            checked.map_err(|failure| explain(CliError::from(failure)).applied(Applied::No))?;
-        }
         let keys: Vec<_> = changes.iter().map(|change| change.key.as_str()).collect();
         halts::warn_of_change(client, &keys, output);
         if is_dry_run {
             return output.answer(&differences::changed(changes, output)?);
         }
-        let done: Transacted = client.call(&request).map_err(explain)?;
+        let done: Transacted = client.call(&request)?;
         if !done.succeeded {
             let message = format!(
                 "another client has changed {:?} meanwhile; nothing was applied",
@@ -169,26 +158,6 @@ impl PrefixSnapshot {
         printed.map_err(|error| error.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
         Ok(CliExitCode::DONE)
-    }
-
-    /// Improves a "cluster too old" `error` if it arose because the snapshot has many keys:
-    /// guarding that many against concurrent changes needs cluster version 3. Returns other errors
-    /// unchanged.
-    fn explain(&self, error: CliError) -> CliError {
-        let is_old =
-            matches!(error.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
-        if !is_old || self.settings.len() <= INDIVIDUALLY_GUARDED_MAX {
-            return error;
-        }
-        let message = format!(
-            "{:?} has {} keys, and guarding more than {INDIVIDUALLY_GUARDED_MAX} against \
-             concurrent changes needs cluster version 3; nothing was applied",
-            self.prefix,
-            self.settings.len()
-        );
-        CliError { message, ..error }.with_hint(
-            "upgrade all nodes and run distdbctl upgrade finalize, or use longer prefixes",
-        )
     }
 
     fn request(
@@ -211,7 +180,7 @@ impl PrefixSnapshot {
     ///
     /// One condition on the keys' revisions detects puts. Deletions are detected by checking that
     /// each key still exists. If there are too many keys for that, the number of keys is compared
-    /// instead, which needs cluster version 3.
+    /// instead.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
         let all = if self.has_binary { all.with_binary() } else { all };

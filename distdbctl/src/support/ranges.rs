@@ -100,8 +100,7 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
 /// Sends a put whose `put.lease`, if set, may be the lease that the key already has.
 ///
 /// Only a lease's owner may attach it, so the node denies the put if the lease is another user's.
-/// The put is then retried with `keep_lease`, which anybody may use. That is not the first choice,
-/// because it needs cluster version 2.
+/// The put is then retried with `keep_lease`, which anybody may use.
 pub(crate) fn put_with_lease(
     client: &mut CliNodeClient,
     put: keys::Put,

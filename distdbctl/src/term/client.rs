@@ -292,7 +292,7 @@ impl CliNodeClient {
         let attempts = self.link.attempts(Call::new(Request::Hello), self.deadline());
         let (_, line) = self.link.run::<IgnoredAny>(attempts.with_patience(Patience::Failover))?;
         let hello: Hello = result(&line)?;
-        let seen = file.check(seen, hello.cluster)?.for_node(&hello);
+        let seen = file.check(seen, hello.cluster)?;
         Ok(Some((file, seen)))
     }
 

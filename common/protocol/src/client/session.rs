@@ -14,7 +14,6 @@ use crate::identity::ClusterId;
 use crate::ops::keys::Read;
 use crate::ops::reply::ReplyLine;
 use crate::ops::request::Request;
-use crate::ops::status::Hello;
 
 /// A client's session: the newest data that the client has seen. Requests carry it, so that no node
 /// answers with older data.
@@ -27,21 +26,12 @@ pub struct Seen {
     pub context: Context,
     /// The newest Raft revision that the client has seen in this session.
     pub revision: u64,
-    /// Whether the connected node runs version 0.1. That version lacks the read consistency level
-    /// `Read::Seen`, so reads use the similar `Read::Session` instead.
-    pub is_for_old_node: bool,
 }
 
 impl Seen {
     /// Restores a session from its stored fields.
     pub fn new(cluster: Option<ClusterId>, context: Context, revision: u64) -> Self {
-        Self { cluster, context, revision, is_for_old_node: false }
-    }
-
-    /// Records whether the node that sent `hello` runs version 0.1. That version lacks the read
-    /// consistency level `Read::Seen`, so reads then use the similar `Read::Session`.
-    pub fn for_node(self, hello: &Hello) -> Self {
-        Self { is_for_old_node: lacks_seen(hello), ..self }
+        Self { cluster, context, revision }
     }
 
     /// Extracts the Raft revision and the causal context from the answer `line`, for merging into
@@ -106,7 +96,7 @@ impl Seen {
             // means linearizable.
             *read = None;
             if let Some(min_revision) = options.min_revision {
-                *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
+                *read = Some(Read::Seen);
                 *min_revision = min_revision.or(Some(self.revision).filter(|seen| *seen > 0));
             }
         }
@@ -115,15 +105,6 @@ impl Seen {
             *context = Some(self.context.clone());
         }
     }
-}
-
-/// Returns whether the node that sent `hello` runs version 0.1, which lacks the read consistency
-/// level `Read::Seen`. Clients then use `Read::Session`.
-///
-/// Both levels wait until the node has reached a given revision. If the cluster never had that
-/// revision, `Seen` fails, while `Session` keeps waiting.
-pub fn lacks_seen(hello: &Hello) -> bool {
-    hello.version.starts_with("0.1.")
 }
 
 /// Returns whether session consistency applies to `request`. If so, the client should send what it

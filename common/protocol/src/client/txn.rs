@@ -1,6 +1,6 @@
 //! Converts transactions between their general form, which clients build and read, and the
-//! operation that is sent. The older operation `txn` is sent where possible, because all daemons
-//! support it, and scripts rely on its JSON and its limits.
+//! operation that is sent. The older operation `txn` is sent where possible, because scripts
+//! rely on its JSON and its limits.
 
 use crate::client::{Error, decode};
 use crate::ops::compare::Compare;
@@ -74,7 +74,7 @@ pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
     Ok(Transacted { succeeded, results, revision, duplicate })
 }
 
-/// Converts a transaction to the older, more limited operation `txn`, which all daemons support.
+/// Converts a transaction to the older, more limited operation `txn`.
 /// Returns `None` if `txn` can't express the transaction.
 fn to_txn(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
     let compare = |Comparison { span, relation, target }: &Comparison| {

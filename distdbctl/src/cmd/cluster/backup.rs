@@ -23,7 +23,6 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
-use crate::cmd::cluster::backup::pieces::PieceRequester;
 use crate::support::operands;
 use crate::term::atomic_file::AtomicFile;
 use crate::term::client::CliNodeClient;
@@ -142,14 +141,13 @@ fn fetch(
     mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<u64, CliError> {
     let mut last: BackupPiece = client.call(&Request::Backup(spec.clone()))?;
-    let mut pieces = PieceRequester::default();
     let limits = (client.timeout(), Duration::ZERO);
     loop {
         take(last.data_b64.as_bytes())?;
         if !last.more {
             return Ok(last.revision);
         }
-        let (_, piece) = pieces.request(client, Request::BackupMore(BackupMore::new()), limits)?;
+        let (_, piece) = pieces::request(client, Request::BackupMore(BackupMore::new()), limits)?;
         last = piece?;
     }
 }

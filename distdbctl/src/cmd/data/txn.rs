@@ -17,7 +17,7 @@ use clap::Args as ClapArgs;
 use distdb_input::text;
 use distdb_protocol::client;
 use distdb_protocol::ops::compare::Target;
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::transaction::{Step, Transaction};
 
@@ -25,7 +25,7 @@ use crate::formats::{dollar_quote, excerpt};
 use crate::support::flags::IdempotencyFlag;
 use crate::support::prefix_checks::{NeighbourSearch, lacks_separator};
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::error::{CliError, LocalErrorCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TxnArgs {
@@ -70,10 +70,8 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
         None => request,
     };
     let sent = request.clone();
-    let blamed = request.clone();
     let view = move |line: &[u8]| results::answer(&sent, line, is_etcdctl_syntax);
     let prepared = PreparedRequest::viewing(request, Box::new(view));
-    let prepared = prepared.explaining(move |error| explain_old_version(&blamed, error));
     let prepared = PreparedRequest { once, ..prepared };
     prefixes.retain(|prefix| lacks_separator(prefix));
     if prefixes.is_empty() {
@@ -96,21 +94,6 @@ fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
     }
     let transaction = client::txn::general(request).expect("it is a valid transaction");
     Ok(client::txn::request(&transaction, false, Some(token))?)
-}
-
-/// Rewords an error that is caused by an old daemon, so that it recommends an upgrade. A daemon
-/// that knows only cluster version 1 reports a newer kind of condition as malformed.
-fn explain_old_version(request: &Request, error: CliError) -> CliError {
-    if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) {
-        return error.with_hint("upgrade all members, then run distdbctl upgrade finalize");
-    }
-    let is_unread = matches!(request, Request::Txn(_))
-        && error.code == CliErrorCode::Node(ErrorCode::BadRequest)
-        && error.message.starts_with("field `if[");
-    match request.check_version(1) {
-        Err(failure) if is_unread => CliError { applied: error.applied, ..failure.into() },
-        Ok(()) | Err(_) => error,
-    }
 }
 
 /// Parses a transaction, given as text or as the protocol's JSON object. Also returns the

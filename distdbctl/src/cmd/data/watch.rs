@@ -10,7 +10,6 @@ pub(crate) mod flags;
 mod initial_state;
 mod stream;
 
-use distdb_protocol::client::session;
 use distdb_protocol::client::watch::{PROGRESS, has_reached};
 use distdb_protocol::ops::admin;
 use distdb_protocol::ops::failure::ErrorCode;
@@ -78,8 +77,7 @@ pub(crate) fn watch(
     // watch occupies `client`, so counting them takes a second connection. Skip that with `--host`,
     // where each connection costs another ssh login.
     let other = globals.host.is_none().then(|| client.another());
-    let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
-        .map_err(|error| if is_initial { with_initial_hint(error) } else { error })?;
+    let (mut stream, begun) = ResumingWatch::begin(client, spec, from)?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
@@ -98,20 +96,6 @@ pub(crate) fn watch(
     RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
-/// Adds a hint to the error that `watch --initial` gets from a node of version 0.1.
-///
-/// Such a node supports `--initial` only in raft mode. In other modes, it misleadingly answers
-/// `compacted`, without a compaction revision. Any other error is returned unchanged.
-fn with_initial_hint(error: CliError) -> CliError {
-    if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
-        return error;
-    }
-    error.with_hint(
-        "version 0.1 supports --initial only in raft mode; omit it, and list the keys once the \
-         watch has started",
-    )
-}
-
 /// Checks that the watch can resume after `handled`, the revision saved in its `--cursor` file.
 /// Fails if the cluster never had that revision, as after a restore from an older backup.
 fn check_reached(
@@ -122,13 +106,7 @@ fn check_reached(
 ) -> Result<(), CliError> {
     match client.call_until::<IgnoredAny>(&has_reached(&spec.selection, handled), deadline) {
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
-            // `BadRequest` normally means that the cluster never had the revision. But a node of
-            // version 0.1 also returns it because it doesn't support the consistency level `seen`,
-            // which this read uses. Ignore the error from such a node.
-            let hello =
-                client.call_until(&Request::Hello, deadline).ok().and_then(|reply| reply.result);
-            let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
-            if is_known { Err(error.with_hint(spec.start_over_hint.clone())) } else { Ok(()) }
+            Err(error.with_hint(spec.start_over_hint.clone()))
         }
         Ok(_) | Err(_) => Ok(()), // A node that is behind, or cut off, is waited for by the watch.
     }

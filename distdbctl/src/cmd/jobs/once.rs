@@ -2,8 +2,7 @@
 //!
 //! `once/NAME` is a lock. Its holder reads and writes two keys, whose values begin with the start
 //! time of a [`period`]. The key `once/NAME` names the last period with a successful run, and
-//! `once/NAME/tried` the last period with any run. Version 0.2.0 knows only the first key, and
-//! interprets it in the same way.
+//! `once/NAME/tried` the last period with any run.
 
 mod period;
 

@@ -11,9 +11,6 @@
 //!
 //! A busy worker writes three log entries for an item: its ticket, the claim and the removal. A
 //! worker that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
-//!
-//! Workers of version 0.2.0 know neither `ready/` nor `sleep/`. They take items without a ticket,
-//! which is safe.
 
 mod assignment;
 pub(crate) mod flags;

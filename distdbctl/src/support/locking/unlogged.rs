@@ -1,38 +1,25 @@
-//! Uses an unlogged lease, whose renewals are not written to the Raft log, if the cluster supports
-//! that. An idle service then causes no writes.
+//! Uses an unlogged lease, whose renewals are not written to the Raft log. An idle
+//! service then causes no writes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::locks::NamedLease;
 use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode};
+use crate::term::error::CliError;
 
-/// The errors with which a cluster rejects an unlogged lease, one whose renewals bypass the Raft
-/// log. They mean that the cluster's upgrade is not finalized, or that the daemon is an older
-/// release.
-const TOO_NEW: [CliErrorCode; 2] =
-    [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
-
-/// How long to wait before trying an unlogged lease (one whose renewals bypass the Raft log) again,
-/// after the cluster has refused it. The cluster may have been upgraded by then.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
-
-/// A client for the requests about one lease and its keys. If the cluster supports it, the lease is
-/// "unlogged": its renewals are not written to the Raft log.
+/// A client for the requests about one unlogged lease and its keys.
 pub(crate) struct UnloggedLeaseClient {
     client: CliNodeClient,
     ttl: Duration,
-    unlogged_from: Instant,
 }
 
 impl UnloggedLeaseClient {
     pub(crate) fn new(client: CliNodeClient, ttl: Duration) -> Self {
-        Self { client, ttl, unlogged_from: Instant::now() }
+        Self { client, ttl }
     }
 
     pub(crate) fn inner(&self) -> &CliNodeClient {
@@ -45,21 +32,10 @@ impl UnloggedLeaseClient {
         self.client.timeout().min(self.ttl / 3)
     }
 
-    /// Sends `request` in its "unlogged" form, for a lease whose renewals bypass the Raft log.
-    /// Falls back to the ordinary form if the request has no unlogged one, or the cluster is too
-    /// old.
+    /// Sends `request`, in its unlogged form if it has one.
     pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        if let Some(unlogged) =
-            request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
-        {
-            match self.send(&unlogged) {
-                Err(error) if TOO_NEW.contains(&error.code) => {
-                    self.unlogged_from = Instant::now() + UPGRADE_PAUSE;
-                }
-                outcome => return outcome,
-            }
-        }
-        self.send(request)
+        let deadline = Deadline::after(self.request_timeout());
+        self.client.call_fenced_until(request.to_unlogged().as_ref().unwrap_or(request), deadline)
     }
 
     /// Builds a request about `lease` with the constructor `request`, and sends it. Returns `None`
@@ -73,10 +49,5 @@ impl UnloggedLeaseClient {
             Err(error) if error.is_lease_over() => Ok(None),
             outcome => outcome,
         }
-    }
-
-    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        let deadline = Deadline::after(self.request_timeout());
-        self.client.call_fenced_until(request, deadline)
     }
 }

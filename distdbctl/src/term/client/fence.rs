@@ -102,7 +102,7 @@ impl WriteFence {
         Ok(plan::of(call, token, &self.facts))
     }
 
-    /// Learns the cluster's id, modes and version, unless that is done or not needed.
+    /// Learns the cluster's id and modes, unless that is done or not needed.
     pub(super) fn read_status(
         &mut self,
         link: &mut Link<NodeConnector>,
@@ -117,9 +117,6 @@ impl WriteFence {
         if let Some(modes) = modes_of(&status) {
             self.facts.modes = modes;
         }
-        // A node that is not ready may not have applied the latest upgrade yet.
-        let raft = status.raft.filter(|_| status.ready);
-        self.facts.version = raft.and_then(|raft| raft.known_version());
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use distdb_protocol::key::Key;
-use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::keys::{Range, Read};
 use distdb_protocol::ops::reply::{Get, List};
 use distdb_protocol::ops::request::Request;
@@ -182,9 +181,6 @@ pub(super) fn difference(
             let held = state.get(key).map_or("nothing".to_owned(), describe);
             what += &format!("{key} at {}: {held}\n", run.nodes[*node].name);
         }
-    }
-    if run.rule.mode() == Mode::Broadcast {
-        what += "Nodes before 0.6.0 do not repair broadcast mode by themselves; run distdbctl sync";
     }
     ConsistencyViolation { property: "convergence", what, ..ConsistencyViolation::default() }
 }

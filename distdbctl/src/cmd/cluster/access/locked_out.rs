@@ -1,5 +1,5 @@
 //! Warns about the connected users whom the first access rule would lock out. Users are missed on
-//! members that don't answer or are older than 0.6.0.
+//! members that don't answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;

@@ -19,7 +19,7 @@ use distdb_store::backup::follow::{Answer, FollowError, Follower, Notice};
 
 use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;
-use crate::cmd::cluster::backup::pieces::PieceRequester;
+use crate::cmd::cluster::backup::pieces;
 use crate::cmd::cluster::backup::report;
 use crate::term::atomic_file::unwritable;
 use crate::term::client::{CliNodeClient, decode};
@@ -46,7 +46,6 @@ const GRACE: Duration = Duration::from_secs(60);
 /// The connection to the node from which `backup --follow` fetches the data.
 struct FollowedNode {
     client: CliNodeClient,
-    pieces: PieceRequester,
     timeout_factor: u32,
 }
 
@@ -59,7 +58,7 @@ pub(super) fn follow(
 ) -> Result<CliExitCode, CliError> {
     let folder = BackupDirectory::take(directory)?;
     let client = CliNodeClient::lasting(globals)?;
-    let mut node = FollowedNode { client, pieces: PieceRequester::default(), timeout_factor: 1 };
+    let mut node = FollowedNode { client, timeout_factor: 1 };
     let failed = |error| unwritable(directory, &error);
     let unix_ms = || millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
@@ -111,10 +110,6 @@ pub(super) fn follow(
                 // forgets the time of the last backup when it restarts.
                 reported = None;
             }
-            Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
-                let hint = "version 0.1 does not support --follow; use distdbctl backup FILE";
-                return Err(error.with_hint(hint));
-            }
             Err(error) => return Err(error),
         }
         std::thread::sleep(PAUSE);
@@ -123,11 +118,11 @@ pub(super) fn follow(
 
 impl FollowedNode {
     fn call(&mut self, spec: &Backup, request: Request) -> Result<Answer, CliError> {
-        let Self { client, pieces, timeout_factor } = self;
+        let Self { client, timeout_factor } = self;
         client.connect(Awaits::Known, client.deadline())?;
         let timeout = client.timeout().saturating_mul(*timeout_factor);
         let grace = if client.policy().has_others { client.timeout() } else { GRACE };
-        let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
+        let (header, outcome) = pieces::request(client, request, (timeout, grace))?;
         // The error `Behind` has two meanings. If the node completed a linearizable read, it was up
         // to date, so the cluster's data really is older than the backup. If it did not, the node
         // may just have failed to catch up in time.

@@ -58,7 +58,7 @@ impl ImportTarget {
         let status: Status = client.call(&Request::Status)?;
         let modes = modes_of(&status).ok_or_else(decode::contradictory)?;
         let mut existing_at_start = BTreeSet::new();
-        let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
+        let takes_binary = status.raft.is_some();
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
         for (prefix, _) in rows.filter(|_| on_conflict != ImportConflictPolicy::Overwrite) {
             let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };

@@ -18,18 +18,6 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<String>), TxnDiagnostic>
     if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
     }
-    // Older scripts may use `#` as an argument: `list # ; get a` lists the prefix `#`. To keep them
-    // working, first try to parse the text with `#` comments disabled.
-    let mut plain = TxnParser::new(text);
-    plain.words.resume(text, 0, TxnDialect::Uncommented);
-    if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
-        if let Some((start, _)) = lines(text).find(|(_, line)| line.trim_start().starts_with('#')) {
-            let what =
-                "# is ambiguous here; for a comment, write a space after it, or else quote it";
-            return Err(plain.words.diagnostic_at(start, what));
-        }
-        return Ok(plain.finish());
-    }
     parser.txn()?;
     check_unambiguous(text, &parser)?;
     Ok(parser.finish())

@@ -34,8 +34,6 @@ pub(super) struct TxnWord<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TxnDialect {
     Own,
-    /// distdb's own transaction syntax, except that `#` is an ordinary word and starts no comment.
-    Uncommented,
     /// The rules for a line that holds an etcdctl condition. Double-quoted strings use Go's escape
     /// sequences.
     EtcdCondition,
@@ -161,9 +159,7 @@ impl<'a> TxnLexer<'a> {
             let bare = match self.dialect {
                 TxnDialect::EtcdOperation => rest.split(char::is_whitespace).next().unwrap_or(rest),
                 _ if SIGNS.contains(&self.bare(start)) => "",
-                TxnDialect::Own | TxnDialect::Uncommented | TxnDialect::EtcdCondition => {
-                    self.bare(start)
-                }
+                TxnDialect::Own | TxnDialect::EtcdCondition => self.bare(start),
             };
             if bare.is_empty() {
                 return Err(self.expected_at(start, what));
@@ -227,7 +223,7 @@ impl<'a> TxnLexer<'a> {
             let is_comment = rest.strip_prefix('#').is_some_and(|after| {
                 self.begins_line(offset) || (may_end && after.starts_with([' ', '\t']))
             });
-            if !is_comment || self.dialect == TxnDialect::Uncommented {
+            if !is_comment {
                 return offset;
             }
             rest = &rest[rest.find(LINE_ENDS).unwrap_or(rest.len())..];
@@ -255,7 +251,7 @@ impl<'a> TxnLexer<'a> {
         let lines = if self.has_crlf { body.replace("\r\n", "\n") } else { body.to_owned() };
         let bytes = match (opening, self.dialect) {
             ("'", _) => lines.into_bytes(),
-            ("\"", TxnDialect::Own | TxnDialect::Uncommented) => {
+            ("\"", TxnDialect::Own) => {
                 let text = escapes::double_quoted(&lines);
                 text.map_err(|what| self.diagnostic_at(start, what))?.into_bytes()
             }

@@ -138,7 +138,7 @@ fn words_that_only_look_like_keywords_or_comments_are_words() {
         [put("a", "1"), put("b", "#fff"), put("c", "#"), put("d", "end")]
     });
     assert_eq!(valid("list END; list\n a/; list #b").then, [list("END"), list("a/"), list("#b")]);
-    assert_eq!(valid("list # ; list a/").then, [list("#"), list("a/")]);
+    assert_eq!(valid("list '#' ; list a/").then, [list("#"), list("a/")]);
     assert_eq!(valid("list # all keys").then, [list("")]);
     assert_eq!(valid("delete --ALL").then, [Request::delete(Selection::Key(key("--ALL")))]);
     assert_eq!(valid("if Exists = 1 &&\nlist = 2 then").compares[0].key, key("Exists"));
@@ -200,7 +200,7 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("delete --prefix /", (1, 17), "--start / --end 0"),
         ("put a x # y; put z 1", (1, 9), "comment"),
         ("\n\ndel s\n", (2, 1), "else branch"),
-        ("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end", (2, 1), "ambiguous"),
+        ("list # ; list a/", (0, 5), "hides an operation"),
         ("incr n much", (1, 8), "a number"),
         ("if a & b then", (1, 6), "&"),
         ("value(\"a\") = \"1\"\nput a 2", (2, 1), "an empty line"),
@@ -267,7 +267,7 @@ fn a_range_that_equals_a_prefix_stays_general() {
     }
 }
 
-/// A text that needs nothing of cluster version 2 is a simple transaction.
+/// Parses a text that must be a simple transaction.
 fn parse(text: &str) -> Result<Txn, TxnDiagnostic> {
     let (Request::Txn(txn), _) = dialect::parse(text)? else { panic!("{text} is general") };
     Ok(txn)

@@ -101,13 +101,7 @@ impl FreeItemSearch<'_> {
         scan.revision = self.revision;
         scan.read = Some(Read::Session);
         scan.min_revision = self.revision;
-        let page: Page = match self.client.call(&Request::Scan(scan)) {
-            // A daemon of version 0.2.0 has no `scan`, so the caller must list the items instead.
-            Err(CliError { code: CliErrorCode::Node(ErrorCode::UnknownOp), .. }) => {
-                return Ok(None);
-            }
-            outcome => outcome?,
-        };
+        let page: Page = self.client.call(&Request::Scan(scan))?;
         let last = page.items.first().and_then(|item| number_of(self.queue.id(&item.key)));
         Ok(last.map(|number| QueueKeys::id_of(number + 1)).filter(|id| id.len() == ID_DIGITS))
     }

@@ -168,7 +168,7 @@ impl<'a> ClaimedJob<'a> {
         };
         output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
         // To delay the retry, keep the item marked as taken, under a new lease that expires after
-        // `delay`. This needs no synchronized clocks, and workers of version 0.2.0 respect it too.
+        // `delay`. This needs no synchronized clocks.
         let lease: Lease =
             held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
         let put = Put::new(self.key("taken/"), operands::checked_value(DELAYED.into())?);

@@ -34,8 +34,6 @@ pub(crate) enum FencePlan {
 #[derive(Debug, Clone)]
 pub(super) struct ClusterFacts {
     pub(super) modes: ModeTable,
-    /// The cluster version; `None` if unknown, in which case the node decides.
-    pub(super) version: Option<u32>,
     /// How many voters form a majority; `None` if unknown.
     pub(super) majority: Option<usize>,
 }
@@ -44,7 +42,7 @@ impl ClusterFacts {
     /// Returns the facts to assume before asking a node. If they are wrong, the node refuses the
     /// fenced request; so they never let a write pass without its token.
     pub(super) fn assumed() -> Self {
-        Self { modes: ModeTable::new(Mode::Raft), version: None, majority: None }
+        Self { modes: ModeTable::new(Mode::Raft), majority: None }
     }
 
     fn is_raft(&self, selection: &Selection) -> bool {
@@ -120,7 +118,7 @@ pub(super) fn of(call: &Call, token: u64, facts: &ClusterFacts) -> FencePlan {
     // Only a transaction can come close to the limit of a line.
     let is_too_long = call.request.view().only().is_none()
         && fenced.to_line().len() + ENVELOPE_BYTES > LINE_BYTES_MAX;
-    if !is_too_long && is_supported(&fenced.request, facts) {
+    if !is_too_long && facts.names_only_raft_keys(&fenced.request) {
         FencePlan::Fenced(Box::new(fenced))
     } else {
         FencePlan::CheckFirst
@@ -137,14 +135,8 @@ pub(in crate::term::client) fn after_refusal(
     if code == ErrorCode::ModeMismatch && works_in_other_modes(original) {
         return Some(FencePlan::Unfenced);
     }
-    let is_about_form =
-        matches!(code, ErrorCode::ModeMismatch | ErrorCode::Version | ErrorCode::TooLarge);
+    let is_about_form = matches!(code, ErrorCode::ModeMismatch | ErrorCode::TooLarge);
     (is_about_form && !error.may_be_applied()).then_some(FencePlan::CheckFirst)
-}
-
-fn is_supported(request: &Request, facts: &ClusterFacts) -> bool {
-    let is_too_new = facts.version.is_some_and(|version| request.version() > version);
-    !is_too_new && facts.names_only_raft_keys(request)
 }
 
 /// Returns a request that does the same as `request` if `token` is valid, or `None` if the protocol
@@ -245,18 +237,18 @@ mod tests {
     use super::*;
 
     /// A cluster of three voters, with `app/c/` in causal mode.
-    fn facts(version: u32) -> ClusterFacts {
+    fn facts() -> ClusterFacts {
         let mut modes = ModeTable::new(Mode::Raft);
         modes.set("app/c/".to_owned(), Rule::new(Mode::Causal, None).unwrap());
-        ClusterFacts { modes, version: Some(version), majority: Some(2) }
+        ClusterFacts { modes, majority: Some(2) }
     }
 
-    fn kind(fields: &str, version: u32) -> &'static str {
+    fn kind(fields: &str) -> &'static str {
         let call = Call::parse(format!("{{{fields}}}").as_bytes()).unwrap();
         if !lacks_fence(&call.request) {
             return "unfenced";
         }
-        match of(&call, 7, &facts(version)) {
+        match of(&call, 7, &facts()) {
             FencePlan::Unfenced => "unfenced",
             FencePlan::CheckFirst => "checked",
             FencePlan::Fenced(fenced) => {
@@ -286,14 +278,8 @@ mod tests {
                 "fenced",
             ),
         ] {
-            assert_eq!(kind(fields, 5), expected, "{fields}");
+            assert_eq!(kind(fields), expected, "{fields}");
         }
-    }
-
-    #[test]
-    fn before_cluster_version_3_only_put_and_delete_carry_a_token() {
-        assert_eq!(kind(r#""op":"delete","key":"k""#, 2), "fenced");
-        assert_eq!(kind(r#""op":"incr","key":"k""#, 2), "checked");
     }
 
     proptest! {
@@ -305,7 +291,7 @@ mod tests {
             let key = Key::try_from(key.as_str()).unwrap();
             let original = Span::prefix(&prefix);
             let mut respelled = original.clone();
-            respell_for_reading(&mut respelled, &facts(5));
+            respell_for_reading(&mut respelled, &facts());
             prop_assert_ne!(&respelled, &original);
             prop_assert_eq!(respelled.has(&key), original.has(&key));
             prop_assert_eq!(respelled.cover(), original.cover());

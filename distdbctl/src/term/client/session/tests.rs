@@ -195,11 +195,6 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
     let range =
         Range { read: by_session, context: context(), min_revision: Some(7), ..Range::default() };
     assert_eq!(with_session(Request::List(Range::default())), Request::List(range));
-    let mut of_old_node = get(None, None, None);
-    let mut for_old_node = session.clone();
-    for_old_node.is_for_old_node = true;
-    for_old_node.tell(&mut of_old_node);
-    assert_eq!(of_old_node, get(Some(Read::Session), context(), Some(7)));
     let mut first = put(None);
     Seen::default().tell(&mut first);
     assert_eq!(first, put(None));
