@@ -64,7 +64,7 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release .ci/requirements.bash \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(wildcard tests/*.bash tests/services/*sh tests/rehearsal/*sh tests/rehearsal/*/*sh) \
-    $(wildcard distdbd/dist/*) $(addprefix distdbd/debian/,config postinst prerm postrm)
+    $(wildcard distdbd/dist/*) $(addprefix distdbd/debian/,config preinst postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 # The longest start first, so that none runs alone at the end. These are small, but slow.

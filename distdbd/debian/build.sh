@@ -30,7 +30,7 @@ install_tree "$programs" /usr "$tree"
 # makes cargo compile the C libraries again, and all that uses them.
 : "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
 export SOURCE_DATE_EPOCH
-install -Dt "$tree/DEBIAN" distdbd/debian/{config,postinst,prerm,postrm}
+install -Dt "$tree/DEBIAN" distdbd/debian/{config,preinst,postinst,prerm,postrm}
 install -m 0644 distdbd/debian/templates "$tree/DEBIAN"
 control=$(<distdbd/debian/control)
 

@@ -30,7 +30,7 @@ prepare() {
     # Each notes its call, and fails if that matches $failing.
     cat >stand-ins/systemctl <<'END'
 #!/bin/sh
-[ "$1" != list-units ] || exec printf '%s.service loaded active running\n' $active
+[ "$1" != list-units ] || { for unit in $active; do echo "$unit.service loaded active running"; done; exit; }
 echo "${0##*/} $*" | tee -a calls | grep -qv "${failing:-^$}"
 END
     chmod +x stand-ins/systemctl
@@ -158,7 +158,7 @@ END
 @test "an upgrade stops nothing, and restarts a node when the one before serves again" {
     maintain prerm upgrade 9
     [ ! -s calls ]
-    maintain postinst configure 0.1
+    maintain postinst configure 0.7.0
     diff - <(sed 1,/daemon-reload/d calls) <<'END'
 deb-systemd-invoke restart distdbd@a.service
 distdbctl --socket machine/run/distdb/a/control.sock wait synced --timeout 1m
@@ -170,18 +170,20 @@ deb-systemd-invoke restart distdb-etcd@a.service
 END
 }
 
-@test "an upgrade from 0.3.0 stops a gateway before its node" {
-    maintain postinst configure 0.3.0
-    diff - <(grep -E '(distdbd|etcd)@a' calls) <<'END'
-deb-systemd-invoke stop distdb-etcd@a.service
-deb-systemd-invoke restart distdbd@a.service
-systemctl start distdb-etcd@a.service
-END
+@test "a jump from a release before 0.7.0 is refused while its node runs" {
+    for old in 0.1.0 0.5.0 0.6.0-1; do
+        expect 1 maintain preinst upgrade $old 9
+        [[ $stderr == *"release $old is running"*'to 0.7.0 first'*'distdbctl backup'* ]]
+    done
+    for old in 0.7.0 0.7.0-1 0.10.0; do maintain preinst upgrade $old 9; done
+    maintain preinst install
+    maintain preinst install 0.5.0 9
+    active='' maintain preinst upgrade 0.5.0 9
 }
 
 @test "a node that doesn't come back ends the restarts, but not the upgrade" {
     for step in 'restart distdbd@a' 'wait synced'; do
-        failing=$step expect 0 maintain postinst configure 0.1
+        failing=$step expect 0 maintain postinst configure 0.7.0
         [[ $stderr == *'distdbd@a.service is not back'* ]]
         refute grep distdbd@b calls
     done
@@ -189,7 +191,7 @@ END
 
 @test "without a running systemd, the scripts don't call it" {
     rmdir machine/run/systemd/system
-    for step in 'postinst configure 0.1' 'prerm remove' 'postrm purge'; do
+    for step in 'preinst upgrade 0.5.0' 'postinst configure 0.7.0' 'prerm remove' 'postrm purge'; do
         # shellcheck disable=SC2086  # A script, and its arguments.
         maintain $step
         refute grep -E 'systemctl|invoke' calls

@@ -10,8 +10,6 @@
   when:
     - distdb_started.rc == 0
     - (distdb_started.stdout | from_json).result.cluster is string
-    # Older versions lack the command, and are upgraded only in the next play.
-    - (distdb_started.stdout | from_json).result.version is version('0.4.0', '>=')
   block:
     # The node's own file is replaced only once the cluster has accepted the secret.
     - name: Copy the secret for the command
@@ -22,14 +20,12 @@
       diff: false
       changed_when: false
 
-    # 76: the cluster is too old for secrets, and adopts this one when its upgrade is finalized.
     - name: Add the secret
       ansible.builtin.command: >-
         distdbctl --node {{ inventory_hostname }} secret add /etc/distdb/added.secret
         --output json --timeout 1m
       register: distdb_added
       changed_when: distdb_added.rc == 0 and (distdb_added.stdout | from_json).changed
-      failed_when: distdb_added.rc not in [0, 76]
   always:
     - name: Remove the copy
       ansible.builtin.file:
