@@ -3,10 +3,8 @@
 
 pub mod capacity;
 pub mod detector;
-#[doc(hidden)]
 pub mod forming;
 pub mod generation;
-pub mod greeting;
 pub mod hello;
 pub mod joining;
 pub mod members;

@@ -42,6 +42,7 @@ pub struct Config {
     pub seed: u64,
     /// Whether the node also emits the detailed events that only trace validation needs.
     pub is_traced: bool,
+    pub policy: Policy,
 }
 
 /// How many members vote, and when an absent voter is replaced.
@@ -60,11 +61,8 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// Further settings of a node: its zone, the timeouts for absent members, and its memory limit.
-/// They are separate from [`Config`], because adding a field to that public struct would break code
-/// that constructs it.
-#[derive(Debug, Clone, Default)]
-#[doc(hidden)]
+/// A node's zone, the timeouts for absent members, and its memory limit.
+#[derive(Debug, Clone)]
 pub struct Policy {
     pub profile: Profile,
     /// How long this node, as the leader, waits before it replaces a voter that has stopped cleanly
@@ -73,25 +71,36 @@ pub struct Policy {
     /// The memory that the process may use, in bytes. It limits the Raft log entries that are kept
     /// in memory for lagging members, to half of what the stored data leaves free.
     pub memory_bytes: u64,
+    /// How long a member or an agent must be absent before a new one may take its name.
+    pub replace_after: Duration,
 }
 
-/// The settings of a member that are recorded in the cluster's configuration, from version 3 on.
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            profile: Profile::default(),
+            seat_after_stop: None,
+            memory_bytes: 0,
+            replace_after: Duration::from_secs(30),
+        }
+    }
+}
+
+/// The settings of a member that are recorded in the cluster's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Profile {
     pub zone: Option<String>,
     /// While the member is not a voter, it is removed after it has been down for this long.
     /// `u64::MAX` means never.
     pub forget_after_ms: Option<u64>,
-    /// The member's settings that affect whether it votes. Serde skips them here: they exist only
-    /// from cluster version 4 on, and are encoded separately.
+    /// The member's settings that affect whether it votes. Serde skips them here, because
+    /// the stored format has them separately.
     #[serde(skip)]
     pub voting: VotingSettings,
 }
 
 /// The settings of a member that affect which members vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct VotingSettings {
     /// Whether the member has declared itself an observer, which should not vote.
     pub is_observer: bool,
@@ -119,18 +128,6 @@ pub struct Keeping {
 }
 
 impl Keeping {
-    /// A sentinel for `age` that selects the default retention of history: one hour before cluster
-    /// version 3, and 30 days from then on. The extra nanosecond distinguishes it from an
-    /// explicitly configured hour.
-    #[doc(hidden)]
-    pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
-
-    /// The maximum age of the history in a cluster at `version`.
-    pub(crate) fn age_at(&self, version: u32) -> Duration {
-        let is_longer = self.age == Self::AGE_BY_VERSION && version >= 3;
-        if is_longer { Duration::from_secs(30 * 24 * 3_600) } else { self.age }
-    }
-
     /// Caps the history size, the quota and the Raft log size at fractions of `disk_bytes`, so that
     /// the log and two snapshots fit on the disk.
     #[must_use]
@@ -155,6 +152,27 @@ impl Default for Keeping {
             quota_bytes: None,
             log_bytes: u64::MAX,
             log_memory_bytes: LOG_KEPT_BYTES / 2,
+        }
+    }
+}
+
+/// A member's limits for history and quota. While a member leads, its limits apply to all members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageLimits {
+    /// The member's `--history-size`, lowered if its disk is too small for that.
+    pub history_bytes: u64,
+    /// The member's `--history-events`.
+    pub history_events: u64,
+    /// The member's `--quota`, lowered if its disk is too small for that; `None` means no limit.
+    pub quota_bytes: Option<u64>,
+}
+
+impl From<&Keeping> for StorageLimits {
+    fn from(keeping: &Keeping) -> Self {
+        Self {
+            history_bytes: keeping.bytes,
+            history_events: keeping.events,
+            quota_bytes: keeping.quota_bytes,
         }
     }
 }

@@ -329,7 +329,7 @@ impl Protocol for Raft {
             Input::Request { .. }
             | Input::Abandoned(_)
             | Input::SnapshotLacking(Kind::Causal)
-            | Input::Room { .. }
+            | Input::Writable { .. }
             | Input::Wall(_)
             | Input::Newcomer(..)
             | Input::Knocked(_)
@@ -348,6 +348,7 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.raise_old_version(now, effects);
         self.run_autopilot(now, effects);
         self.retire_when_ready(now, effects);
         self.trim_log();
@@ -533,7 +534,7 @@ impl Raft {
             Message::Reaches(members) => self.on_reaches(from, members),
             Message::Stopping => self.on_stopping(now, from),
             Message::StopConfirmed => self.on_stop_confirmed(from),
-            Message::Failures(counts) => self.on_failures(now, counts),
+            Message::Failures(_) => {}
             Message::AgedFailures { uptime, counts } => {
                 self.on_aged_failures(now, from, uptime, counts, effects);
             }

@@ -36,8 +36,6 @@ pub use host_facts::HostFacts;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
 
-use std::time::Duration;
-
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::backup::LastBackup;
@@ -49,9 +47,10 @@ use distdb_store::broadcast::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster;
+use crate::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN};
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
-use crate::config::{Config, Policy};
+use crate::config::Config;
 use crate::consensus::{self, Raft};
 use crate::modes::broadcast::{self, BroadcastReplica};
 use crate::modes::causal::{self, Causal};
@@ -76,7 +75,7 @@ pub enum Message {
     Broadcast(broadcast::message::Message),
     Raft(raft::message::Message),
     Causal(causal::message::Message),
-    /// A SWIM-style probe for failure detection. Probes are sent only from cluster version 2 on.
+    /// A SWIM-style probe for failure detection.
     Probe(cluster::probing::Probe),
 }
 
@@ -144,7 +143,7 @@ impl Identity {
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId, mode: Mode) -> Self {
         let mut broadcast = membership::Record::bootstrap(node, name, cluster);
         if !mode.has_log() {
-            broadcast.members.raise_version(cluster::hello::PROTOCOL);
+            broadcast.members.raise_version(PROTOCOL);
         }
         Self { broadcast, mode, founder: true }
     }
@@ -182,8 +181,6 @@ pub enum RecoverError {
 pub struct Node {
     pub(crate) config: Config,
     founder: bool,
-    /// How long a member must be absent before a node with the cluster secret may take its name.
-    replace_after: Duration,
     pub(crate) membership: Membership,
     /// The SWIM-style failure detector. It is `None` while the cluster uses heartbeats between all
     /// pairs of members instead.
@@ -208,9 +205,6 @@ pub struct Node {
     /// that watched keys may have moved to another replication mode.
     watched_modes_digest: u64,
     waits: ClientWaitConditions,
-    /// Whether the code that drives this node, such as the daemon, builds the replies to invitation
-    /// and backup requests. Set by [`Self::delegate_replies`].
-    delegates_replies: bool,
     /// Invitation and backup requests whose replies the daemon (or simulator) must build, and has
     /// not collected yet. Each comes with what must be on disk before its reply may be sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
@@ -235,9 +229,6 @@ pub struct Node {
     /// The log entry of the last Raft configuration whose members were passed to causal mode. If
     /// the current configuration has another id, causal mode's member list needs updating.
     applied_configuration: Option<EntryId>,
-    /// Raft settings from [`Self::set_policy`] that have yet to be passed to `raft_mode`. They wait
-    /// here because `raft_mode` exists only once the node has a log.
-    policy: Option<Policy>,
 }
 
 impl Protocol for Node {
@@ -261,14 +252,10 @@ impl Protocol for Node {
             // record, which must be saved before any log record.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             if let Some(raft_mode) = &mut self.raft_mode {
-                if let Some(policy) = self.policy.take() {
-                    raft_mode.set_policy(policy);
-                }
                 raft_mode.release_history(now, &self.watches);
             }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.propagate_members();
-            self.broadcast.set_cluster_version(self.cluster_version());
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.postponed_bytes = effects.allowance.lacked;
             self.probe_if_state_changed(now);
@@ -303,7 +290,7 @@ impl Node {
             Input::Reception(reception) => self.on_reception(now, reception, effects),
             Input::Forming(step) => self.on_forming(now, step, effects),
             Input::Removed => self.on_removed(now, effects),
-            Input::Room { connection } => self.on_writable(connection, effects),
+            Input::Writable { connection } => self.on_writable(connection, effects),
             Input::Stop => self.on_stop(now, effects),
             Input::SnapshotReceived(Snapshot::Causal(_)) => {} // Causal snapshots are never sent.
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {
@@ -331,8 +318,14 @@ impl Node {
             }
             Input::Knocked(peer) => self.on_knocked(now, peer),
             Input::AnnounceStop => self.on_announce_stop(effects),
-            Input::OwnAddress(address) => self.on_own_address(address, effects),
-            Input::SnapshotProgress { to, bytes } => self.on_snapshot_progress(now, to, bytes),
+            Input::OwnAddress(address) => {
+                self.with_membership(effects, |membership| membership.set_address(address));
+            }
+            Input::SnapshotProgress { to, bytes } => {
+                if let Some(raft_mode) = &mut self.raft_mode {
+                    raft_mode.on_snapshot_progress(now, to, bytes);
+                }
+            }
             Input::Enrol(request) => self.on_enrol_request(*request, effects),
             Input::AgentLink { index, is_up } => self.on_agent_link(now, index, is_up),
             Input::PortClosed(member) => self.on_port_closed(now, member),
@@ -389,7 +382,6 @@ impl Node {
         let mut node = Self {
             config,
             founder,
-            replace_after: cluster::forming::REPLACE_AFTER,
             membership,
             probing: None,
             broadcast,
@@ -400,7 +392,6 @@ impl Node {
             watches: Watches::default(),
             watched_modes_digest: 0,
             waits: ClientWaitConditions::default(),
-            delegates_replies: false,
             delegated: Vec::new(),
             open_reads: OpenReadAccessTracker::default(),
             clock: 0,
@@ -410,59 +401,25 @@ impl Node {
             syncing: DiskSyncState::default(),
             empty_mode_change: None,
             applied_configuration: None,
-            policy: None,
         };
         node.skip_past_changes();
         node
     }
 
-    /// Sets the Raft settings that are not part of [`Config`], such as this member's zone and its
-    /// memory limit. A cluster without a Raft log ignores them.
-    #[doc(hidden)]
-    pub fn set_policy(&mut self, policy: Policy) {
-        self.policy = Some(policy);
-    }
-
-    /// Lets broadcast mode repair its copy of the keys from `peer` by fetching only the keys that
-    /// differ, instead of all keys. Call this after each [`Input::PeerUp`] if the peer's handshake
-    /// has `repairs_incrementally` set.
-    #[doc(hidden)]
-    pub fn allow_incremental_repair(&mut self, peer: NodeId) {
-        self.broadcast.allow_incremental_repair(peer);
-    }
-
-    /// Records that `bytes` of a snapshot have been sent to the member `to`. New code passes
-    /// [`Input::SnapshotProgress`] instead; this method is public only for backward compatibility.
-    #[doc(hidden)]
-    pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
-        if let Some(raft_mode) = &mut self.raft_mode {
-            raft_mode.on_snapshot_progress(now, to, bytes);
-        }
-    }
-
-    /// Changes the address that this node advertises. New code passes [`Input::OwnAddress`]
-    /// instead; this method exists only for backward compatibility.
-    #[doc(hidden)]
-    pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {
-        self.tick_clock(&Input::Tick, effects);
-        self.on_own_address(address, effects);
-    }
-
-    fn on_own_address(&mut self, address: String, effects: &mut Effects<Self>) {
-        self.with_membership(effects, |membership| membership.set_address(address));
-    }
-
     /// Returns the handshake message with which this node introduces itself to a peer.
-    pub fn hello(&self) -> cluster::hello::Hello {
-        let hello = self.membership.hello();
-        let protocol_min = hello.protocol_min.max(self.raft().map_or(0, Raft::version));
-        cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
+    pub fn hello(&self) -> Hello {
+        let hello = Hello { mode: self.config.mode, ..self.membership.hello() };
+        match self.raft().map(Raft::version) {
+            Some(..PROTOCOL_MIN) => Hello { protocol_max: PROTOCOL_MIN, ..hello },
+            Some(protocol_min) => Hello { protocol_min, ..hello },
+            None => hello,
+        }
     }
 
     /// Returns the cluster version: the version that all members support, as far as this node
     /// knows. The node stores and sends nothing that needs a later version.
     pub fn cluster_version(&self) -> u32 {
-        self.raft().map(Raft::version).or(self.membership.version()).unwrap_or(0).max(1)
+        self.raft().map(Raft::version).or(self.membership.version()).unwrap_or(0).max(PROTOCOL_MIN)
     }
 
     /// Returns the node's Lamport clock (Lamport 1978). Every message carries this clock, so that
@@ -519,12 +476,6 @@ impl Node {
         self.raft_mode.as_ref()
     }
 
-    /// The former name of [`Self::raft_mode`], kept for released programs.
-    #[doc(hidden)]
-    pub fn desk(&self) -> Option<&RaftMode> {
-        self.raft_mode()
-    }
-
     /// Returns the Raft instance inside raft mode, or `None` if the node has no log.
     pub fn raft(&self) -> Option<&Raft> {
         self.raft_mode().map(RaftMode::raft)
@@ -541,7 +492,6 @@ impl Node {
     }
 
     /// Returns whether another node awaits the outcome of a write that it forwarded to this node.
-    #[doc(hidden)]
     pub fn owes_answers(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(RaftMode::owes_answers)
     }
@@ -557,12 +507,7 @@ impl Node {
         self.send_watch_progress(now, effects);
     }
 
-    fn on_peer_up(
-        &mut self,
-        now: Time,
-        hello: Box<cluster::hello::Hello>,
-        effects: &mut Effects<Self>,
-    ) {
+    fn on_peer_up(&mut self, now: Time, hello: Box<Hello>, effects: &mut Effects<Self>) {
         let peer = hello.node;
         self.syncing.held.forget(peer);
         if self.check(&hello).is_err() {

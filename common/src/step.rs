@@ -267,15 +267,7 @@ impl<P: Protocol> Effects<P> {
         self.early.answers.push((to, answer));
     }
 
-    /// Calls `amend` on each answer added so far, so that it can modify the answer.
-    pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
-        let answers = self.early.answers.iter_mut().chain(&mut self.answers);
-        for (request, answer) in answers {
-            amend(*request, answer);
-        }
-    }
-
-    /// Like [`Self::amend_answers`], but drops the answers for which `keep` returns false.
+    /// Lets `keep` modify each answer added so far, and drops those for which it returns false.
     pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
         self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));
         let mut needs = std::mem::take(&mut self.answer_needs).into_iter();

@@ -146,12 +146,6 @@ impl StorageCorruption {
     }
 }
 
-#[doc(hidden)]
-pub use FreeSpace as Room;
-
-#[doc(hidden)]
-pub use MAINTENANCE_BYTES as UPKEEP_BYTES;
-
 /// The state of a disk's free space, which decides what a node may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FreeSpace {

@@ -190,8 +190,7 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_SEGMENT_SIZE", value_name = "SIZE", default_value = "16M", value_parser = segment_size)]
     pub(crate) segment_size: u64,
 
-    /// How long the history of keys in raft mode is kept [default: 30d; 1h before cluster version
-    /// 3]
+    /// How long the history of keys in raft mode is kept [default: 30d]
     #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = history_age)]
     pub(crate) history_age: Option<Duration>,
 
@@ -396,6 +395,9 @@ fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
+/// The default of `--history-age`.
+const HISTORY_AGE: Duration = Duration::from_hours(30 * 24);
+
 /// The default of `--seat-after`, the time after which an absent voter is replaced by another
 /// member. It is long enough for the voter's machine to reboot.
 const SEAT_AFTER: Duration = Duration::from_secs(600);
@@ -418,14 +420,19 @@ impl DaemonArgs {
             },
         };
         let seat_after_stop = self.seat_after.is_none().then_some(SEAT_AFTER_STOP);
-        Policy { profile, seat_after_stop, memory_bytes: history_size::memory_bytes() }
+        Policy {
+            profile,
+            seat_after_stop,
+            memory_bytes: history_size::memory_bytes(),
+            replace_after: self.replace_after,
+        }
     }
 
     /// Returns the retention limits for raft mode: how much history and log are kept, and the
     /// storage quota.
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping {
-            age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
+            age: self.history_age.unwrap_or(HISTORY_AGE),
             events: self.history_events,
             bytes: self.history_size.unwrap_or_else(history_size::history_bytes),
             quota_bytes: Some(self.quota),

@@ -261,7 +261,7 @@ impl Driver {
         let in_turn = behind.into_iter().chain(before);
         let writable = in_turn.filter(|connection| self.clients.is_writable(*connection));
         for connection in writable.take(CATCH_UP_CONNECTIONS_MAX).collect::<Vec<_>>() {
-            self.node.step(self.now(), Input::Room { connection }, effects);
+            self.node.step(self.now(), Input::Writable { connection }, effects);
             self.fed = connection;
         }
     }
@@ -400,13 +400,8 @@ impl Driver {
         }
         // Commit first, so that messages for the previous link are not sent on the new one.
         self.commit(std::mem::take(effects))?;
-        let peer = hello.node;
-        let repairs_incrementally = link.repairs_incrementally;
         self.peers.connect(&hello, link);
         self.node.step(now, Input::PeerUp(hello), effects);
-        if repairs_incrementally {
-            self.node.allow_incremental_repair(peer);
-        }
         Ok(())
     }
 

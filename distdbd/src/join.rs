@@ -21,7 +21,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use common::cluster::generation::Generation;
-use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Purpose};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal, Welcome};
 use common::cluster::members::Member;
@@ -56,15 +55,7 @@ const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 /// join request. This leaves half of the frame for the rest of the response.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
-/// A request to join the cluster, as sent on the wire. It is an [`Application`] whose handshake
-/// message is extended by the optional fields of a [`Greeting`].
-#[derive(Serialize, Deserialize)]
-pub(super) struct WireJoinRequest {
-    pub(super) hello: Greeting,
-    pub(super) claim: Option<Claim>,
-}
-
-/// The response to a join request, as sent on the wire. Version 0.2.0 ignores its field `others`.
+/// The response to a join request, as sent on the wire.
 #[derive(Serialize, Deserialize)]
 struct WireJoinResponse {
     #[serde(flatten)]
@@ -276,7 +267,7 @@ async fn request_once(
         index,
         proof: proof::of_newcomer(&secret, &binding),
     });
-    channel.say(Kind::Application, &WireJoinRequest { hello: ours.greeting(), claim }).await?;
+    channel.say(Kind::Application, &Application { hello: ours.full_hello(), claim }).await?;
     let WireJoinResponse { decision: Decision { reception, proof }, others } =
         match channel.hear_within(SAVING_TIME_MAX, |frame| frame.json_of(Kind::Decision)).await {
             Err(HandshakeError::Twin { .. }) if !is_known => return Err(HandshakeError::Unproven),

@@ -28,10 +28,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::Step;
 use common::cluster::generation::Generation;
-use common::cluster::greeting::{DaemonIncarnationId, Greeting, StorageLimits};
-use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
+use common::cluster::hello::{DaemonIncarnationId, Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
+use common::config::StorageLimits;
 use common::consensus::Raft;
 use common::modes::raft::snapshot::Snapshot;
 use common::node::{Message, Node};
@@ -215,8 +215,7 @@ pub(crate) struct PeerLinkMemberView {
     pub(crate) address: String,
     /// The address that the member advertised when it connected; `None` if it is not connected.
     pub(crate) linked_at: Option<String>,
-    /// The random id of the member's process. `None` if the member is not connected, or is older
-    /// than 0.4.0.
+    /// The random id of the member's process. `None` if the member is not connected.
     process: Option<DaemonIncarnationId>,
     pub(crate) votes: bool,
 }
@@ -265,14 +264,14 @@ impl PeerLinkClusterView {
         Self { hello, ..self.clone() }
     }
 
-    /// The greeting that this node sends in the handshake with a peer.
-    pub(crate) fn greeting(&self) -> Greeting {
-        let mut greeting = Greeting::of(self.hello.clone());
-        greeting.generation = self.generation;
-        greeting.limits = Some(self.limits);
-        greeting.repairs_incrementally = true;
-        greeting.process = Some(*twin_detection::PROCESS);
-        greeting
+    /// The hello that this node sends in a handshake, with the fields that the daemon adds.
+    pub(crate) fn full_hello(&self) -> Hello {
+        Hello {
+            generation: self.generation,
+            limits: Some(self.limits),
+            process: Some(*twin_detection::PROCESS),
+            ..self.hello.clone()
+        }
     }
 
     /// Whether `address` belongs to a connected member, or to this node if that is a member.
@@ -297,9 +296,8 @@ impl PeerLinkClusterView {
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
     }
 
-    /// Checks that this node accepts a peer with this greeting.
-    pub(crate) fn check(&self, greeting: &Greeting) -> Result<(), HelloError> {
-        let Greeting { hello: theirs, process, .. } = greeting;
+    /// Checks that this node accepts a peer whose hello is `theirs`.
+    pub(crate) fn check(&self, theirs: &Hello) -> Result<(), HelloError> {
         let relation = self.relations.get(&theirs.node).copied();
         self.hello.check(theirs, relation.unwrap_or(Relation::Stranger))?;
         // Refuse a clone of a connected member. A handshake counts as a clone's if it announces
@@ -307,7 +305,7 @@ impl PeerLinkClusterView {
         // id.
         let is_other = self.members.get(&theirs.node).is_some_and(|member| {
             member.linked_at.as_ref().is_some_and(|address| *address != theirs.address)
-                && (process.is_none() || member.process != *process)
+                && member.process != theirs.process
         });
         if is_other { Err(HelloError::Copy) } else { Ok(()) }
     }
@@ -565,8 +563,6 @@ impl PeerLinks {
         peer: NodeId,
         caller: Option<DaemonIncarnationId>,
     ) -> DuplicateNodeVerdict {
-        // A dialling process without an id is older than 0.4.0. Never report it as a duplicate,
-        // because it would not understand that refusal.
         self.links
             .get_mut(&peer)
             .zip(caller)

@@ -14,7 +14,9 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
+use common::cluster::hello::PROTOCOL_MIN;
 use common::config::{Config, Keeping, Profile};
+use common::consensus::Raft;
 use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::storage::Disk;
@@ -204,6 +206,8 @@ pub(crate) fn core(
     let keeping = args.keeping().on(disk_bytes);
     let log_kept_bytes = usize::try_from(keeping.log_bytes)
         .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
+    let policy = args.policy();
+    let has_profile = policy.profile != Profile::default();
     let config = Config {
         node: known.unwrap_or(keyring.first_id()),
         key: keyring.used.public,
@@ -219,8 +223,9 @@ pub(crate) fn core(
         keeping,
         seed: rand::random(),
         is_traced: args.trace.is_some(),
+        policy,
     };
-    let mut node = Node::replay(config, found, storage).map_err(|error| {
+    let node = Node::replay(config, found, storage).map_err(|error| {
         let is_unread = matches!(error, ReplayError::Storage(_));
         let what =
             if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
@@ -233,13 +238,27 @@ pub(crate) fn core(
              newer distdbd"
         )));
     }
-    node.delegate_replies();
-    let policy = args.policy();
-    if node.cluster().is_some() && node.raft().is_none() && policy.profile != Profile::default() {
+    if let Some(version @ 1..PROTOCOL_MIN) = node.raft().map(Raft::version) {
+        log_raise(version, args);
+    }
+    if node.cluster().is_some() && node.raft().is_none() && has_profile {
         tracing::warn!(
             "--zone, --observer, --seat-after and --forget-after have no effect in a broadcast cluster"
         );
     }
-    node.set_policy(policy);
-    Ok(node.replacing_after(args.replace_after))
+    Ok(node)
+}
+
+/// Logs what the raise of the old cluster version `version` changes, because nobody requests it.
+fn log_raise(version: u32, args: &DaemonArgs) {
+    tracing::warn!(
+        "the cluster is at version {version}, and will be raised to {PROTOCOL_MIN}; after that, no \
+         release before 0.7.0 can run it"
+    );
+    if version < 3 && args.history_age.is_none() {
+        tracing::warn!(
+            "history, with any deleted secrets, is now kept for 30 days instead of one hour; see \
+             --history-age"
+        );
+    }
 }

@@ -164,42 +164,22 @@ open_data_directories() {
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
-    keeps_its_version_until_finalized
+    has_been_raised
     answers_as_recorded node1 members
 }
 
-keeps_its_version_until_finalized() {
-    local node txn='if number(none) < 1 then'
+# Nobody has finalized the cluster, but it has all features of the version that it was raised to.
+has_been_raised() {
+    local node
     for node in node1 node2; do
-        if [ "$version" = 1 ]; then
-            expect 76 ctl --node $node txn "$txn"
-            [[ $stderr == *'distdbctl upgrade finalize'* ]]
-        else
-            ctl --node $node txn "$txn"
-        fi
-        [ "$(of $node status raft.cluster_version)" = "$version" ]
+        [ "$(of $node status raft.cluster_version)" = "$OLDEST_SERVED" ]
+        ctl --node $node txn 'if number(none) < 1 then'
     done
-    seq -f KEY%g=1 512 | ctl --node node1 import --prefix many/
-    if [ "$version" -lt 3 ]; then
-        expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<KEY1=2
-        [[ -z $output && $stderr == *'512 keys'*'distdbctl upgrade finalize'* ]]
-        expect 76 ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
-        [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/KEY1) == 1 ]]
-    else
-        ctl --node node1 apply - --from env --prefix many/ <<<KEY1=3
-    fi
-    seq -f KEY%g=4 513 >large.env
-    if [ "$version" -lt 4 ]; then
-        expect 76 ctl --node node1 apply large.env many/
-        [[ $stderr == *'512 steps needs version 4'*'distdbctl upgrade finalize'* ]]
-        expect 76 ctl --node node2 call transact "$(jq -nc '{then: [range(513) | {op: "incr", key: "n"}]}')"
-    fi
-    expect 0 ctl --node node1 upgrade finalize
-    [ "$output" = "$(finalized_message)" ]
-    [[ $version -ge 3 || $stderr == *history*'30 days'* ]]
-    for node in node1 node2; do ctl --node $node txn "$txn"; done
-    ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
-    ctl --node node1 apply large.env many/ >/dev/null
+    seq -f KEY%g=4 513 | ctl --node node2 apply - --from env --prefix many/ >/dev/null
+    eventually have_one_state node1 node2
+    [ "$version" -ge 5 ] || grep -q "at version $version, and will be raised to 5" "$dir/node1.log"
+    [ "$version" -ge 3 ] || grep -q 'history.*30 days' "$dir/node1.log"
+    [ "$(ctl --node node1 upgrade finalize)" = "$(finalized_message)" ]
 }
 
 @test "the released data directories open with the same content, and take writes" {
@@ -243,7 +223,7 @@ open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
     if is_release_older; then
-        [[ $(of lone status reason) == *"at version $version until distdbctl upgrade finalize" ]]
+        [[ $(of lone status reason) == *"at version $OLDEST_SERVED until distdbctl upgrade finalize" ]]
     fi
     [ "$(ctl --node lone upgrade finalize)" = "$(finalized_message)" ]
     kill_node lone
@@ -345,7 +325,7 @@ open_restored_directories() {
         wait_for $node members=3
         answers_as_recorded $node restored restored-members
     done
-    [ "$(of restored status raft.cluster_version)" = "$version" ]
+    [ "$(of restored status raft.cluster_version)" = "$OLDEST_SERVED" ]
     if [ "$version" -ge 5 ]; then
         awaits_agents restored
         awaited_agent_enrols restored old

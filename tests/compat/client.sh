@@ -12,7 +12,8 @@ package=$cache/client
 
 # The archive has the example programs, and in docs.md the examples of the README and the reference.
 pack() {
-    local client=$1/common/client
+    local client
+    client=$(dirname "$(grep -rlx --include Cargo.toml 'name = "distdb-client"' "$1")")
     cp -r "$client/examples" "$package"
     # shellcheck disable=SC2016  # The backticks are those of Markdown.
     {

@@ -28,7 +28,7 @@ step_client() {
 }
 
 step_rolling() {
-    beside_release rolling.bats binary.bats addresses.bats broadcast.bats
+    beside_release rolling.bats old_versions.bats binary.bats addresses.bats broadcast.bats
 }
 
 step_jobs() {

@@ -4,6 +4,8 @@
 
 # This tree's cluster version.
 NEWEST=5
+# The version to which it raises older clusters by itself.
+OLDEST_SERVED=5
 
 # Sets $version to that of a new cluster of the daemon in $released.
 read_released_version() {
@@ -15,8 +17,9 @@ read_released_version() {
     [ "$version" -le $NEWEST ]
 }
 
+# Whether a cluster of the release is below this tree's version, even once it has been raised.
 is_release_older() {
-    [ "$version" -lt $NEWEST ]
+    [ "$version" -lt $NEWEST ] && [ $OLDEST_SERVED -lt $NEWEST ]
 }
 
 # What `upgrade finalize` prints once all members of a cluster of the release run this tree.

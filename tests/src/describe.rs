@@ -100,7 +100,9 @@ impl Names {
             Input::SnapshotSent { to, index: None } => {
                 format!("no snapshot has arrived at {}", self.of(*to))
             }
-            Input::Room { connection } => format!("client {connection} has read what it was told"),
+            Input::Writable { connection } => {
+                format!("client {connection} has read what it was told")
+            }
             Input::Wall(unix_ms) => format!("the wall clock is {unix_ms}"),
             Input::Newcomer(hello, ticket) => {
                 format!("{} wants to join: {ticket:?}", self.of(hello.node))

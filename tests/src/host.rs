@@ -7,10 +7,9 @@ use std::io;
 use std::time::Duration;
 
 use common::config::{Config, Keeping, Policy, Seating};
-use common::modes::broadcast;
 use common::node::files::Storage;
 use common::node::{Identity, Node, Record, Submitted};
-use common::step::{Effects, Input, Outbox, Protocol};
+use common::step::{Answer, Delegated, Effects, Input, Outbox, Protocol};
 use common::storage::{Save, StorageError, is_full};
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use distdb_protocol::modes::Mode;
@@ -38,8 +37,6 @@ pub struct Host {
     stalled_client: Option<u64>,
     /// How far its wall clock is ahead of where it began.
     wall_ahead: Duration,
-    /// Whether this node and a peer, given in that order, both announce incremental repairs.
-    repairs_incrementally: fn(NodeId, NodeId) -> bool,
     state: State,
 }
 
@@ -151,7 +148,6 @@ impl Host {
             commits: 0,
             stalled_client,
             wall_ahead: Duration::ZERO,
-            repairs_incrementally: |_, _| true,
             state,
         }
     }
@@ -161,16 +157,6 @@ impl Host {
     #[must_use]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
-    }
-
-    /// Sets the function that decides which pairs of nodes repair incrementally in broadcast mode.
-    /// By default, all pairs do.
-    #[must_use]
-    pub fn with_incremental_repair(
-        self,
-        repairs_incrementally: fn(NodeId, NodeId) -> bool,
-    ) -> Self {
-        Self { repairs_incrementally, ..self }
     }
 
     /// Returns whether the host's nodes run with `--observer`.
@@ -211,12 +197,9 @@ impl Host {
         }
     }
 
-    /// Sets the policy of the running node, such as its zone. A restart reverts to the host's
-    /// policy.
+    /// Sets the policy with which the host's next node starts.
     pub fn set_policy(&mut self, policy: Policy) {
-        if let State::Up(process) = &mut self.state {
-            process.node.set_policy(policy);
-        }
+        self.policy = policy;
     }
 
     /// Advances the running node's Lamport clock for a message that was sent at `clock`.
@@ -246,15 +229,8 @@ impl Host {
         }
     }
 
-    /// Makes the first start create a cluster, as `distdbd --bootstrap` does. A cluster without a
-    /// log begins at cluster version 1, so that tests can finalize an upgrade.
+    /// Makes the first start create a cluster, as `distdbd --bootstrap` does.
     pub fn bootstrap(&mut self, id: NodeId, cluster: ClusterId) {
-        let broadcast = broadcast::Record::bootstrap(id, self.name.clone(), cluster);
-        self.founding = Some(Identity { broadcast, mode: self.setup.mode, founder: true });
-    }
-
-    /// Like [`Self::bootstrap`], but every cluster begins at the newest version.
-    pub fn bootstrap_at_newest_version(&mut self, id: NodeId, cluster: ClusterId) {
         self.founding = Some(Identity::bootstrap(id, self.name.clone(), cluster, self.setup.mode));
     }
 
@@ -292,14 +268,17 @@ impl Host {
             keeping,
             seed,
             is_traced: self.setup.is_traced,
+            policy: Policy {
+                // Without memory, a node keeps no log for members that catch up, and sends many
+                // snapshots.
+                memory_bytes: if log_kept_bytes > 0 { u64::MAX } else { 0 },
+                replace_after: pace.election_timeout * 3,
+                ..self.policy.clone()
+            },
         };
         let mut node = Node::replay(config, found, &storage)
-            .map_err(|error| StartError::Broken(error.to_string()))?
-            .replacing_after(pace.election_timeout * 3);
+            .map_err(|error| StartError::Broken(error.to_string()))?;
         node.hear(self.clock);
-        // Without memory, a node keeps no log for members that catch up, and sends many snapshots.
-        let memory_bytes = if log_kept_bytes > 0 { u64::MAX } else { 0 };
-        node.set_policy(Policy { memory_bytes, ..self.policy.clone() });
         self.state =
             State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
         Ok(())
@@ -386,8 +365,12 @@ impl Host {
         }
         let has_log = storage.wal_bytes() > 0;
         let mut copying = RecordingStorage { storage, records: Vec::new() };
-        let outcome = expect_free_space(has_log, node.submit(now, effects, &mut copying));
-        outcome.map(|submitted| (submitted, copying.records))
+        let mut submitted = expect_free_space(has_log, node.submit(now, effects, &mut copying))?;
+        for Delegated { request, header, facts, .. } in submitted.delegated.drain(..) {
+            let answer = Answer::Reply(header, Ok(facts.into_bare_reply()));
+            submitted.outbox.answers.push((request, answer));
+        }
+        Ok((submitted, copying.records))
     }
 
     /// Starts the node's pending background jobs, each of which takes up to `longest`.
@@ -414,8 +397,6 @@ impl Host {
         self.commits = self.commits.wrapping_add(1);
         let clients_read = self.commits.is_multiple_of(self.setup.reads_every);
         let stalled = self.stalled_client;
-        let own = self.id;
-        let repairs_incrementally = self.repairs_incrementally;
         let NodeProcess { node, storage, jobs } = self.process();
         jobs.end_due(now);
         let mut effects = Effects::default();
@@ -426,15 +407,11 @@ impl Host {
         }
         for input in inputs {
             node.check_free_space(now, storage, bytes_of(&input), &mut effects)?;
-            let new_peer = if let Input::PeerUp(hello) = &input { Some(hello.node) } else { None };
             node.step(now, input, &mut effects);
-            if let Some(peer) = new_peer.filter(|peer| repairs_incrementally(own, *peer)) {
-                node.allow_incremental_repair(peer);
-            }
         }
         if clients_read {
             for connection in node.catching_up().filter(|connection| Some(*connection) != stalled) {
-                node.step(now, Input::Room { connection }, &mut effects);
+                node.step(now, Input::Writable { connection }, &mut effects);
             }
         }
         node.check_free_space(now, storage, 0, &mut effects)?;

@@ -104,9 +104,6 @@ pub enum Command {
     Sync(String),
     /// `remove n1 n3`: asks n1 to remove the member n3.
     Remove(String, String),
-    /// `finalize n1`: raises the cluster version. A script's cluster begins at version 1, as if its
-    /// nodes had just been upgraded.
-    Finalize(String),
     /// `status n1`: requests the status of n1.
     Status(String),
     /// `members n1`: shows the members that n1 knows, with their ids.
@@ -200,7 +197,6 @@ impl goldenscript::Runner for Runner {
             Command::Remove(node, member) => {
                 harness.ask(node, Request::MemberRemove(OfMember::new(member.clone())))
             }
-            Command::Finalize(node) => harness.ask(node, Request::UpgradeFinalize),
             Command::Status(node) => harness.ask(node, Request::Status),
         }
     }

@@ -197,10 +197,10 @@ impl Fleet {
     }
 
     pub(super) fn start(&mut self, machine: usize) {
-        self.open(machine);
         if let Some(policy) = self.policies.get(&machine) {
             self.hosts[machine].set_policy(policy.clone());
         }
+        self.open(machine);
         self.starting.insert(machine);
         self.step(machine, Input::Start);
     }
@@ -211,6 +211,13 @@ impl Fleet {
         self.hosts[machine].end();
         self.syncing.remove(&machine);
         self.stopping.remove(&machine);
+    }
+
+    /// Restarts the fleet's only member, so that its policy takes effect.
+    pub(super) fn restart_founder(&mut self) {
+        self.stop(0);
+        self.start(0);
+        self.run(2);
     }
 
     /// The first half of a clean stop.

@@ -143,9 +143,9 @@ impl OperatedFleet {
         let profile = profiles.next().expect("there is a first member");
         let seat_after_stop = (seat_after > AFTER_STOP * 2).then(|| beats(AFTER_STOP));
         let policy = Policy { profile, seat_after_stop, ..Policy::default() };
-        fleet.step(0, Input::Forming(Step::Offer(SECRET)));
-        fleet.hosts[0].set_policy(policy.clone());
         fleet.policies.insert(0, policy);
+        fleet.restart_founder();
+        fleet.step(0, Input::Forming(Step::Offer(SECRET)));
         let mut run = Self {
             fleet,
             seats,

@@ -33,7 +33,6 @@ scripts! {
     donor_behind
     donor_dies_mid_sync
     doubt_ends_with_who_has_none
-    finalize_reaches_all
     founded_in_doubt_then_merges
     long_sync_outlives_its_link
     lost_write_is_counted_and_repaired

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::hello::{Hello, PROTOCOL, Purpose, Refused};
+use common::cluster::hello::{Hello, Purpose, Refused};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Welcome};
 use common::cluster::members::Member;
 use common::peer::frame::{self, Kind};
@@ -32,19 +32,14 @@ static KEY: LazyLock<NodeTlsIdentity> = LazyLock::new(tls::tests::key);
 
 fn hello(cluster: Option<ClusterId>, purpose: Purpose) -> Hello {
     Hello {
-        protocol_min: PROTOCOL,
-        protocol_max: PROTOCOL,
         cluster,
-        node: STRANGER,
         keys: Keys::of(KEY.public),
-        name: "stranger".parse().expect("a name"),
-        address: "127.0.0.1:1".to_owned(),
         incarnation: Incarnation(1),
         epoch: 1,
-        mode: Mode::Raft,
         purpose,
         heartbeat: Duration::from_millis(100),
         clock: 1 << 40,
+        ..Hello::new(STRANGER, "stranger".parse().expect("a name"), "127.0.0.1:1".to_owned())
     }
 }
 

@@ -250,7 +250,7 @@ impl FleetRun {
         let fleet = Fleet::new(seed, Seating { seats, seat_after: beats(AFTER_CRASH) }, 200);
         let mut trial = Self { fleet, seats, forget_after_ms, writes: 0, acknowledged: Vec::new() };
         trial.place(0, ZONES[0]);
-        trial.fleet.hosts[0].set_policy(trial.fleet.policies[&0].clone());
+        trial.fleet.restart_founder();
         for _ in 1..machines {
             let machine = trial.fleet.add_machine();
             trial.join(machine, ZONES[machine % 3], false);

@@ -246,15 +246,15 @@ fn a_hello_keeps_its_text() {
         protocol_max: 1,
         keys: Default::default(),
         cluster: Some(ClusterId(0xc1)),
-        node: NodeId(7),
-        name: "a".parse().expect("a name"),
-        address: "a:7101".to_owned(),
         incarnation: Incarnation(2),
         epoch: 3,
         mode: Mode::Raft,
         purpose: Purpose::Snapshot,
         heartbeat: Duration::from_millis(100),
         clock: 9,
+        protocol_newest: None,
+        repairs_incrementally: false,
+        ..Hello::new(NodeId(7), "a".parse().expect("a name"), "a:7101".to_owned())
     };
     let mut bytes = Vec::new();
     frame::encode_json(Kind::Hello, &hello, &mut bytes);

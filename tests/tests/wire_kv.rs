@@ -298,7 +298,6 @@ fn a_fenced_transaction_keeps_its_bytes() {
     let line = r#"{"op":"transact_fenced","fence":9,"counts":[{"prefix":"a","count":2}],
         "then":[{"op":"incr","key":"k"}]}"#;
     let request = Call::parse(line.as_bytes()).expect(line).request;
-    assert_eq!(request.version(), 3);
     assert_command(Command::Asked(request), "00 20 00 01 03016b02 00 0109 01 01 0161 010162 02");
 }
 

@@ -83,16 +83,19 @@ fn replication_keeps_its_bytes() {
             entries: entries(),
             commit,
             round: 9,
-            has_room: true,
+            has_space: true,
         }),
         "01000202010403020002010107026e3101 KEY 00004001020200000163040901",
     );
-    let appended = |outcome, checkpoint, room| {
-        Message::Appended(Appended { term, round: 9, outcome, checkpoint, room })
+    let appended = |outcome, checkpoint, free_space| {
+        Message::Appended(Appended { term, round: 9, outcome, checkpoint, free_space })
     };
     let checkpoint = Some((Index(256), 1));
-    let room = FreeSpace::Free;
-    assert_message(appended(Match::Up(Index(7)), checkpoint, room), "010003020900070180020100");
+    let free_space = FreeSpace::Free;
+    assert_message(
+        appended(Match::Up(Index(7)), checkpoint, free_space),
+        "010003020900070180020100",
+    );
     let conflict = Match::Conflict { prev: Index(7), hint: id(1, 3) };
     assert_message(appended(conflict, None, FreeSpace::Reserve(5)), "010003020901070103000105");
 }
@@ -114,7 +117,7 @@ fn membership_keeps_its_bytes() {
     let term = Term(2);
     let prev = id(1, 4);
     let commit = Index(4);
-    let fed = Append { term, prev, entries: Vec::new(), commit, round: 0, has_room: true };
+    let fed = Append { term, prev, entries: Vec::new(), commit, round: 0, has_space: true };
     assert_message(Message::Fed(fed), "01000a02010400040001");
     assert_message(Message::Everywhere(Index(8)), "01000708");
 }

@@ -176,13 +176,6 @@ impl Invitations {
         oldest.and_then(|id| Arc::make_mut(&mut self.0).remove(&id)).is_some()
     }
 
-    /// Makes room for a new invitation. This alias of [`Self::free_slot`] is kept for programs
-    /// written against an earlier release.
-    #[doc(hidden)]
-    pub fn make_room(&mut self, now: Stamp) -> bool {
-        self.free_slot(now)
-    }
-
     /// Adds `invitation` to the table, and returns whether the table changed.
     ///
     /// If the table already has the invitation, only a set `is_withdrawn` flag is copied to it. If

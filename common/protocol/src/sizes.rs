@@ -31,7 +31,7 @@ pub const KEY_JSON_BYTES_MAX: usize = base64(BINARY_KEY_BYTES_MAX) + BINARY_KEY_
 /// The maximum length of a value that every mode and every cluster version accepts.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The maximum length of a value in raft mode, from cluster version 2 on. It equals etcd's limit
+/// The maximum length of a value in raft mode. It equals etcd's limit
 /// for a request.
 pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
 

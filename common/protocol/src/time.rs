@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Add;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// A time on a node's monotonic clock. The driver chooses the origin, so times of two nodes can't
 /// be compared.
@@ -32,48 +32,6 @@ impl Add<Duration> for Time {
     fn add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))
     }
-}
-
-/// Parses a point in time, and returns it in Unix milliseconds. It accepts an age (`10 min ago`),
-/// Unix seconds (`@SECONDS`), or an RFC 3339 time, which is in UTC unless it has an offset. The
-/// crate `distdb-input` supports time zones and many more forms.
-///
-/// # Errors
-///
-/// Returns a message that lists the accepted forms.
-pub fn read_unix_ms(text: &str, now: SystemTime) -> Result<u64, String> {
-    let wrong =
-        || "expected a time such as '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
-    let text = text.trim();
-    let since_epoch = if let Some(seconds) = text.strip_prefix('@') {
-        let (whole, part) = seconds.split_once('.').unwrap_or((seconds, "0"));
-        let is_part = part.len() <= 3 && part.bytes().all(|byte| byte.is_ascii_digit());
-        let part = format!("{part:0<3}").parse().ok().filter(|_| is_part).ok_or_else(wrong)?;
-        Duration::from_secs(whole.parse().map_err(|_| wrong())?) + Duration::from_millis(part)
-    } else {
-        let time = match text.strip_suffix("ago") {
-            Some(age) => {
-                let age = humantime::parse_duration(age.trim()).map_err(|_| wrong())?;
-                now.checked_sub(age).ok_or_else(wrong)?
-            }
-            None => read_rfc3339(text).ok_or_else(wrong)?,
-        };
-        time.duration_since(UNIX_EPOCH).map_err(|_| wrong())?
-    };
-    u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
-}
-
-/// Parses an RFC 3339 time. The UTC offset is handled here because `humantime` refuses it, or
-/// silently drops it after fractional seconds.
-fn read_rfc3339(text: &str) -> Option<SystemTime> {
-    let read = |text: &str| humantime::parse_rfc3339_weak(text).ok();
-    let Some(at) = text.rfind(['+', '-']).filter(|at| *at > "2026-01-31".len()) else {
-        return read(text);
-    };
-    let time = read(&text[..at])?;
-    let offset = &text[at + 1..];
-    let offset = read(&format!("1970-01-01T{offset}:00"))?.duration_since(UNIX_EPOCH).ok()?;
-    if text[at..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
 
 /// Formats Unix milliseconds as an RFC 3339 time. A time beyond the year 9999 is shown as the end
@@ -156,15 +114,6 @@ impl<T: Ord + Copy> Timers<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_offset_of_a_time_counts() {
-        let read = |text| read_unix_ms(text, UNIX_EPOCH).ok();
-        assert_eq!(read("1970-01-01 01:00:01.5+01:00"), Some(1_500));
-        assert_eq!(read("1970-01-01T00:00:00-00:30"), Some(1_800_000));
-        assert_eq!(read("1970-01-01T00:01:00Z"), Some(60_000));
-        assert_eq!(read("1970-01-01T02:00:00.5+1:000"), None);
-    }
 
     #[test]
     fn heartbeats_fall_due_together() {

@@ -13,24 +13,9 @@ pub const MEMBERS_MAX: usize = 256;
 const _: () =
     assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
 
-/// The member limit of a cluster that has a Raft log and is still at cluster version 1. Such a
-/// cluster may have daemons of release 0.2.0, which refuse more members than this.
-const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
-
-/// The member limit of a cluster that has no Raft log and is still at cluster version 1. Such a
-/// cluster may have daemons of release 0.2.0, which ignore members beyond this number.
-const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
-
-/// Checks that a cluster at `version` with `members` members can admit one more. A refusal is not
-/// final, so the joining node keeps retrying.
-pub(crate) fn check(members: usize, version: u32, has_log: bool) -> Result<(), Refusal> {
-    let at_1 = if has_log { LOGGED_MEMBERS_MAX_AT_1 } else { UNLOGGED_MEMBERS_MAX_AT_1 };
-    if version < 2 && members >= at_1 {
-        return Err(Refusal::for_now(format!(
-            "a cluster at version 1 can have {at_1} members; for up to {MEMBERS_MAX}, upgrade all \
-             members, then run distdbctl upgrade finalize"
-        )));
-    }
+/// Checks that a cluster with `members` members can admit one more. A refusal is not final, so the
+/// joining node keeps retrying.
+pub(crate) fn check(members: usize) -> Result<(), Refusal> {
     if members >= MEMBERS_MAX {
         return Err(Refusal::for_now(format!(
             "the cluster already has the maximum number of members, {MEMBERS_MAX}; remove one with \
@@ -45,16 +30,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_depends_on_the_version_and_the_refusal_names_the_next_step() {
-        for (limit, version, has_log, step) in [
-            (64, 1, true, "upgrade finalize"),
-            (128, 1, false, "upgrade finalize"),
-            (256, 2, true, "member remove"),
-            (256, 2, false, "member remove"),
-        ] {
-            assert_eq!(check(limit - 1, version, has_log), Ok(()));
-            let Refusal { reason, is_final } = check(limit, version, has_log).expect_err("full");
-            assert!(reason.contains(step) && !is_final, "{reason}");
-        }
+    fn the_refusal_names_the_next_step() {
+        assert_eq!(check(255), Ok(()));
+        let Refusal { reason, is_final } = check(256).expect_err("full");
+        assert!(reason.contains("member remove") && !is_final, "{reason}");
     }
 }

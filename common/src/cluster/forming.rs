@@ -42,7 +42,6 @@ pub use discovery_round::{DiscoveryProbeResult, Round};
 pub use wait_reason::BootstrapWaitReason;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::invitation::{Invitation, Verifier};
@@ -51,13 +50,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::hello::{Hello, is_address};
-
-/// The default for how long a member must be absent before a node with the cluster secret may take
-/// over its name.
-pub const REPLACE_AFTER: Duration = Duration::from_secs(30);
-
-/// The first cluster version that supports cluster secrets.
-pub const SECRETS_VERSION: u32 = 3;
 
 /// One node's state in the protocol that finds or creates a cluster.
 #[derive(Debug, Default)]
@@ -97,7 +89,6 @@ pub struct DiscoveryNodeInfo {
 
 impl DiscoveryNodeInfo {
     /// The cluster of the node, if it has one.
-    #[doc(hidden)]
     pub fn cluster(&self) -> Option<ClusterId> {
         let ClusterFormationPhase::Member(cluster, _) = self.standing else { return None };
         Some(cluster)

@@ -6,14 +6,17 @@ use distdb_protocol::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, 
 use distdb_protocol::modes::Mode;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::generation::Generation;
+use crate::config::StorageLimits;
+
 /// The newest cluster version that this node supports. A cluster version fixes the formats of log
 /// entries, messages and files. The node uses a version only once the cluster has agreed on it
 /// ([`crate::node::Node::cluster_version`]).
 pub const PROTOCOL: u32 = 5;
 
-/// The oldest cluster version that this node supports. It is 1, so that a cluster on any earlier
-/// release can reach this release in a single rolling upgrade.
-pub const PROTOCOL_MIN: u32 = 1;
+/// The oldest cluster version that this node serves: that of the previous release. A cluster at an
+/// older version still opens, and is raised to this one by itself.
+pub const PROTOCOL_MIN: u32 = 5;
 
 /// The maximum size of a [`Hello`]. A longer first frame on a connection is treated as garbage.
 pub const HELLO_BYTES_MAX: usize = 4_096;
@@ -22,13 +25,16 @@ pub const HELLO_BYTES_MAX: usize = 4_096;
 const HEARTBEAT_MAX: Duration = Duration::from_secs(3_600);
 
 /// The first frame that each side sends on a peer connection. It is JSON, so that any two versions
-/// can read it.
+/// can read it: a receiver ignores the fields that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The oldest protocol version that the sender speaks.
     pub protocol_min: u32,
-    /// The newest protocol version that the sender speaks.
+    /// The newest protocol version that the sender offers to release 0.7.0. See [`Self::newest`].
     pub protocol_max: u32,
+    /// The newest protocol version that the sender speaks. Release 0.7.0 does not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol_newest: Option<u32>,
     /// The sender's cluster; `None` until the sender has joined one.
     pub cluster: Option<ClusterId>,
     pub node: NodeId,
@@ -51,7 +57,36 @@ pub struct Hello {
     pub heartbeat: Duration,
     /// The sender's Lamport clock when it sent the hello.
     pub clock: u64,
+    /// The sender's last Raft log index, divided by 2^31. `distdbd recover` advances the index by
+    /// at least 2^31, so a sender that has missed a recovery has a lower number than the recovered
+    /// node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<Generation>,
+    /// Whether the sender wants only a summary of the receiver's Raft log and members
+    /// ([`Knowledge`](crate::cluster::survey::Knowledge)), instead of a full diagnostic report.
+    /// Applies only to a connection that requests such a report.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asks_knowledge: bool,
+    /// Identifies the sender's process. The daemon adds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<DaemonIncarnationId>,
+    /// Whether the sender has found another process running with its node id, and therefore stays
+    /// out of the cluster. It then connects only to report that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_excluded: bool,
+    /// The sender's limits for history and quota. The daemon adds them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<StorageLimits>,
+    /// Whether the sender understands incremental repair in broadcast mode. Every supported release
+    /// does, so this tells it from an earlier one with the same protocol version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repairs_incrementally: bool,
 }
+
+/// A random number that a daemon picks at startup, to distinguish two processes of the same member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct DaemonIncarnationId(pub u64);
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,10 +103,7 @@ pub enum Purpose {
     /// The dialled node sends its diagnostic report, for `debug bundle`; then the connection ends.
     Report,
     /// The dialled node sends its diagnostic report plus its recent activity, for `distdbctl top`.
-    /// Release 0.2.0 refuses such connections.
-    ///
-    /// This is separate from `Report` because the activity contains key names. Release 0.2.0 also
-    /// requests reports, and would not redact those names.
+    /// The activity contains key names, which a `Report` must not reveal.
     Activity,
 }
 
@@ -121,6 +153,9 @@ pub enum HelloError {
         "it speaks peer protocol {0} to {1}, this node up to {PROTOCOL}; upgrade the older one"
     )]
     Version(u32, u32),
+    /// The peer runs a release from which there is no rolling upgrade.
+    #[error("one of the two nodes runs a release before 0.7.0; upgrade that one to 0.7.0 first")]
+    Release,
     /// The address leads back to this node.
     #[error("it is this node itself")]
     Itself,
@@ -158,6 +193,50 @@ pub enum HelloError {
 }
 
 impl Hello {
+    /// Creates the hello of a node that has no cluster, no keys and no heartbeats.
+    pub fn new(node: NodeId, name: NodeName, address: String) -> Self {
+        Self {
+            protocol_min: PROTOCOL_MIN,
+            protocol_max: PROTOCOL,
+            protocol_newest: Some(PROTOCOL),
+            cluster: None,
+            node,
+            name,
+            keys: Keys::default(),
+            address,
+            incarnation: Incarnation::default(),
+            epoch: 0,
+            mode: Mode::Raft,
+            purpose: Purpose::Messages,
+            heartbeat: Duration::ZERO,
+            clock: 0,
+            generation: None,
+            asks_knowledge: false,
+            process: None,
+            is_excluded: false,
+            limits: None,
+            repairs_incrementally: true,
+        }
+    }
+
+    /// Returns the newest protocol version that the sender speaks.
+    ///
+    /// That can be above `protocol_max`. A leader of release 0.7.0 raises the cluster version only
+    /// to the highest `protocol_max` of the members, and only if all of them support it. So a node
+    /// offers no more than [`PROTOCOL_MIN`] until its cluster has reached that version.
+    pub fn newest(&self) -> u32 {
+        self.protocol_newest.unwrap_or(self.protocol_max)
+    }
+
+    /// Whether the sender of this hello has missed a `distdbd recover` that this node has gone
+    /// through. `ours` is this node's [`Generation`], which each recovery raises.
+    ///
+    /// Use this only for a sender that this node has never heard of. A known member may have a
+    /// lower generation just because it lags behind.
+    pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
+        ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
+    }
+
     /// Checks whether this node, whose hello is `self`, accepts a peer with the hello `theirs`. A
     /// member may connect for any purpose. Any other node may connect only to join.
     ///
@@ -166,8 +245,14 @@ impl Hello {
     /// Returns why the peer is refused. The error is sent to the peer, so it reveals no details
     /// beyond those in the peer's own hello.
     pub fn check(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
-        if theirs.protocol_min > self.protocol_max || theirs.protocol_max < self.protocol_min {
-            return Err(HelloError::Version(theirs.protocol_min, theirs.protocol_max));
+        if theirs.protocol_min > self.newest() {
+            return Err(HelloError::Version(theirs.protocol_min, theirs.newest()));
+        }
+        if !theirs.repairs_incrementally {
+            return Err(HelloError::Release);
+        }
+        if theirs.newest() < self.protocol_min {
+            return Err(HelloError::Version(theirs.protocol_min, theirs.newest()));
         }
         self.check_relation(theirs, relation)?;
         if theirs.node == self.node {
@@ -225,24 +310,63 @@ pub fn is_address(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use distdb_protocol::identity::NAME_BYTES_MAX;
+    use distdb_protocol::term::Index;
+
     use super::*;
+    use crate::peer::frame::{self, Kind};
 
     fn hello(node: u64, name: &str, cluster: Option<u64>) -> Hello {
-        Hello {
-            protocol_min: PROTOCOL,
-            protocol_max: PROTOCOL,
-            cluster: cluster.map(ClusterId),
-            node: NodeId(node),
-            name: name.parse().expect("a name"),
-            address: "127.0.0.1:7101".to_owned(),
-            keys: Keys::default(),
-            incarnation: Incarnation(1),
-            epoch: 1,
-            mode: Mode::Raft,
-            purpose: Purpose::Messages,
-            heartbeat: Duration::from_millis(100),
-            clock: 0,
-        }
+        let name = name.parse().expect("a name");
+        let plain = Hello::new(NodeId(node), name, "127.0.0.1:7101".to_owned());
+        Hello { cluster: cluster.map(ClusterId), ..plain }
+    }
+
+    #[test]
+    fn the_longest_hello_fits_into_its_frame() {
+        let key = PublicKey([255; 32]);
+        let longest = Hello {
+            protocol_min: u32::MAX,
+            protocol_max: u32::MAX,
+            protocol_newest: Some(u32::MAX),
+            keys: Keys { current: key, next: Some(key) },
+            address: "a".repeat(ADDRESS_BYTES_MAX),
+            incarnation: Incarnation(u64::MAX),
+            epoch: u64::MAX,
+            mode: Mode::Broadcast,
+            heartbeat: Duration::MAX,
+            clock: u64::MAX,
+            generation: Generation::of(Index(u64::MAX)),
+            asks_knowledge: true,
+            process: Some(DaemonIncarnationId(u64::MAX)),
+            is_excluded: true,
+            limits: Some(StorageLimits {
+                history_bytes: u64::MAX,
+                history_events: u64::MAX,
+                quota_bytes: Some(u64::MAX),
+            }),
+            ..hello(1, &"n".repeat(NAME_BYTES_MAX), Some(1))
+        };
+        let mut bytes = Vec::new();
+        frame::encode_json(Kind::Hello, &longest, &mut bytes);
+        let frame = frame::decode(&bytes, HELLO_BYTES_MAX).expect("it fits").expect("complete");
+        assert_eq!(frame.json(), Ok(longest));
+    }
+
+    #[test]
+    fn only_the_previous_release_is_accepted_among_the_earlier_ones() {
+        let check = |protocol_max, repairs_incrementally| {
+            let theirs = Hello {
+                protocol_min: 1,
+                protocol_max,
+                protocol_newest: None,
+                repairs_incrementally,
+                ..hello(2, "b", Some(7))
+            };
+            hello(1, "a", Some(7)).check(&theirs, Relation::Member(Keys::default()))
+        };
+        assert_eq!(check(5, true), Ok(()));
+        assert_eq!([check(5, false), check(4, false)], [const { Err(HelloError::Release) }; 2]);
     }
 
     /// Released versions compare these exact texts.
@@ -319,7 +443,8 @@ mod tests {
     fn a_later_protocol_is_refused_before_anything_else_is_read() {
         let next = PROTOCOL + 1;
         let last = PROTOCOL + 2;
-        let later = Hello { protocol_min: next, protocol_max: last, ..hello(2, "b", Some(7)) };
+        let later =
+            Hello { protocol_min: next, protocol_newest: Some(last), ..hello(2, "b", Some(7)) };
         let refused = hello(1, "a", Some(7)).check(&later, Relation::Member(Keys::default()));
         assert_eq!(refused, Err(HelloError::Version(next, last)));
     }

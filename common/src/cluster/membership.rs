@@ -174,6 +174,9 @@ impl Membership {
         self.observe(Event::Start { incarnation: self.incarnation });
         self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
         if self.cluster.is_some() {
+            if self.other_members().next().is_none() {
+                self.save_old_version_as_raised();
+            }
             self.announce_self();
             self.start_absence_timers(now);
             self.end_if_removed();
@@ -209,19 +212,16 @@ impl Membership {
     /// Returns the hello with which this node introduces itself to a peer.
     pub(crate) fn hello(&self) -> Hello {
         Hello {
-            protocol_min: hello::PROTOCOL_MIN.max(self.version().unwrap_or(0)),
-            protocol_max: hello::PROTOCOL,
+            protocol_min: self.version().unwrap_or(hello::PROTOCOL_MIN),
             cluster: self.cluster,
-            node: self.config.node,
-            name: self.config.name.clone(),
             keys: self.keys(),
-            address: self.config.address.clone(),
             incarnation: self.incarnation,
             epoch: self.members.named(&self.config.name).map_or(0, |member| member.epoch),
             mode: self.config.mode,
             purpose: Purpose::default(),
             heartbeat: self.config.heartbeat_interval,
             clock: 0,
+            ..Hello::new(self.config.node, self.config.name.clone(), self.config.address.clone())
         }
     }
 

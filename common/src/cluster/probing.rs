@@ -70,9 +70,6 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::probing::link::{PendingProbeMessage, ProbedLink, SuspicionSpread};
 use crate::config::Config;
 
-/// The first cluster version that supports probing.
-pub(crate) const VERSION: u32 = 2;
-
 /// A cluster with up to this many members keeps using heartbeats, because probing would monitor
 /// nearly all of its links anyway.
 pub(crate) const HEARTBEAT_MEMBERS_MAX: usize = 3;

@@ -28,7 +28,6 @@ use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::term::{EntryId, Index, Term};
 
 use crate::cluster::members::Member;
-#[doc(hidden)]
 pub use crate::cluster::recovery::election_forecast::History;
 use crate::cluster::recovery::election_forecast::{ElectionForecast, NodeElectionKnowledge};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
@@ -188,23 +187,16 @@ pub struct Plan {
 
 impl Plan {
     /// Makes the plan from the view of this node, whose knowledge is `own`. The caller must have
-    /// checked that the `summaries` belong to this node's cluster. The plan assumes that any
-    /// majority can elect a leader.
-    pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
-        Self::of(&QuorumRecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
-    }
-
-    /// Like [`Self::new`], but uses `history` to take into account the membership changes that
-    /// nodes with older logs have missed.
-    #[doc(hidden)]
-    pub fn with_history(
+    /// checked that the `summaries` belong to this node's cluster. `history` shows the membership
+    /// changes that nodes with older logs have missed.
+    pub fn new(
         own: &Knowledge,
-        history: &History,
+        history: Option<&History>,
         survey: &Survey,
         summaries: &[LogSummary],
     ) -> Self {
         Self::of(
-            &QuorumRecoveryEvidence::new(own, Some(history), survey, summaries),
+            &QuorumRecoveryEvidence::new(own, history, survey, summaries),
             !summaries.is_empty(),
         )
     }
@@ -334,13 +326,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
     /// with a strictly newer log, because it makes no plan of its own.
     fn survivor(&self) -> (&'a NodeName, EntryId) {
         let summarized = self.summarized.iter().map(|(name, last)| (*last, true, Reverse(*name)));
-        let counts =
-            |known: &&Knowledge| !known.is_estimate || !self.summarized.contains_key(&known.name);
-        let answered = self
-            .survey
-            .knowledge()
-            .filter(counts)
-            .map(|known| (known.last, false, Reverse(&known.name)));
+        let answered =
+            self.survey.knowledge().map(|known| (known.last, false, Reverse(&known.name)));
         let (last, _, Reverse(name)) =
             summarized.chain(answered).max().expect("there is this node");
         (name, last)
@@ -459,8 +446,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
     /// operator has passed no log summary.
     fn unsettled(&self) -> Vec<NodeName> {
         let is_settled = |id: NodeId| {
-            let is_exact = |known: &Knowledge| known.node == id && !known.is_estimate;
-            !self.newest.voters.contains_key(&id) && self.survey.knowledge().any(is_exact)
+            let has_answered = |known: &Knowledge| known.node == id;
+            !self.newest.voters.contains_key(&id) && self.survey.knowledge().any(has_answered)
         };
         let open = self.running.iter().filter(|(id, _)| !is_settled(**id)).map(|(_, name)| name);
         open.filter(|name| !self.summarized.contains_key(name)).cloned().collect()

@@ -16,14 +16,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-use distdb_protocol::clock::context::Context;
 use distdb_protocol::clock::{Dot, VectorClock};
-use distdb_protocol::identity::{Keys, NodeId, NodeName, PublicKey};
+use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::ops::cluster::Report;
-use distdb_protocol::ops::status::{MemberStatus, Members, PeerState, Status};
-use distdb_protocol::term::{EntryId, Index, Term};
+use distdb_protocol::term::EntryId;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::{MEMBERS_MAX, Member};
@@ -45,10 +41,6 @@ pub struct Knowledge {
     pub name: NodeName,
     /// The last entry of the node's log.
     pub last: EntryId,
-    /// Whether the term of the node's last log entry (`last`) is only an upper bound. A node of
-    /// release 0.2.0 does not report that term, so its current Raft term is used instead.
-    #[serde(skip)]
-    pub is_estimate: bool,
     pub leader: Option<NodeName>,
     /// The voters of the node's latest configuration.
     pub voters: BTreeMap<NodeId, NodeName>,
@@ -65,7 +57,6 @@ pub struct Knowledge {
     pub lacks_causal_mode: bool,
     /// On the leader: the members that keep falling behind. Each has two rates in bytes per second:
     /// what the member receives, and what the cluster writes.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outpaced: BTreeMap<NodeName, (u64, u64)>,
 }
@@ -78,36 +69,8 @@ impl Knowledge {
     }
 
     /// Reads a member's Raft log position and member list from the [`Report`] that it sent.
-    ///
-    /// Release 0.2.0 does not send these as a separate field. They are then estimated from the
-    /// diagnostic data in the report.
     pub fn of_report(Report { report }: &Report) -> Option<Self> {
-        if let Some(knowledge) = report.get(FIELD) {
-            return Self::deserialize(knowledge).ok();
-        }
-        let status = Status::deserialize(report.get("status")?).ok()?;
-        let Members { members } = Members::deserialize(report.get("members")?).ok()?;
-        let names = |is_wanted: fn(&str) -> bool| {
-            let wanted = members.iter().filter(|member| is_wanted(&member.role));
-            wanted.map(|member| (member.id, member.name.clone())).collect()
-        };
-        let is_connected =
-            |member: &&MemberStatus| member.state != PeerState::Down && member.id != status.id;
-        let causal = status.causal.and_then(|causal| causal.clock.parse::<Context>().ok());
-        Some(Self {
-            node: status.id,
-            name: status.node,
-            last: EntryId { term: Term(status.term), index: Index(status.last_index) },
-            is_estimate: true,
-            leader: status.leader,
-            voters: names(|role| matches!(role, "leader" | "follower" | "candidate")),
-            non_voters: names(|role| matches!(role, "learner" | "observer")),
-            members: members.iter().filter_map(member_of).collect(),
-            connected: members.iter().filter(is_connected).map(|member| member.id).collect(),
-            causal: causal.unwrap_or_default().iter().collect(),
-            lacks_causal_mode: false,
-            outpaced: BTreeMap::new(),
-        })
+        Self::deserialize(report.get(FIELD)?).ok()
     }
 
     /// The number of voters that make a majority.
@@ -127,14 +90,6 @@ impl Knowledge {
         let beyond = |dot: Dot| dot.counter.saturating_sub(other.causal.get(dot.node));
         self.causal.iter().map(beyond).fold(0, u64::saturating_add)
     }
-}
-
-fn member_of(status: &MemberStatus) -> Option<Member> {
-    let key = |text: &String| Some(PublicKey(STANDARD_NO_PAD.decode(text).ok()?.try_into().ok()?));
-    let keys = Keys { current: key(&status.key)?, next: status.next_key.as_ref().and_then(key) };
-    let name = status.name.clone();
-    let address = status.address.clone();
-    Some(Member { id: status.id, name, address, epoch: 0, keys })
 }
 
 /// The result of asking a member about its log and its member list. In all cases but

@@ -142,12 +142,6 @@ impl Raft {
         self.free_space
     }
 
-    /// The former name of [`Self::free_space`], kept for compatibility.
-    #[doc(hidden)]
-    pub fn room(&self) -> FreeSpace {
-        self.free_space()
-    }
-
     /// The connected peers.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers.keys().copied()

@@ -72,7 +72,7 @@ impl Raft {
         self.leader_heard_at = now;
         self.relay.leader = Some(from);
         self.restart_election_timer(now);
-        let Append { term, prev, entries, commit, round, has_room: has_space } = append;
+        let Append { term, prev, entries, commit, round, has_space } = append;
         self.leader_has_space = has_space;
         self.leader_commit = commit;
         let count = entries.len();
@@ -146,7 +146,7 @@ impl Raft {
             self.become_follower(now, fed.term, None, effects);
         }
         let traced = self.traced_fed(from, &fed);
-        match self.accept_entries(fed.prev, fed.entries, fed.has_room) {
+        match self.accept_entries(fed.prev, fed.entries, fed.has_space) {
             Ok(Match::Up(index)) => {
                 if let Some(event) = traced {
                     effects.observe(event(index));
@@ -289,7 +289,7 @@ impl Raft {
         let term = self.term;
         let round = self.round;
         let free_space = self.free_space;
-        let appended = Appended { term, round, outcome, checkpoint, room: free_space };
+        let appended = Appended { term, round, outcome, checkpoint, free_space };
         self.trace_appended(leader, &appended, effects);
         send(leader, Message::Appended(appended), when, effects);
     }
@@ -299,7 +299,7 @@ impl Raft {
         let outcome = Match::Up(Index(0));
         let term = self.term;
         let free_space = self.free_space;
-        let appended = Appended { term, round, outcome, checkpoint: None, room: free_space };
+        let appended = Appended { term, round, outcome, checkpoint: None, free_space };
         self.send_in_term(leader, Message::Appended(appended), effects);
     }
 

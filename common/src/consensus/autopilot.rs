@@ -61,11 +61,7 @@
 //!
 //! - No joint consensus (thesis §4.3), so a seat is empty from the demotion until its promotion is
 //!   stored. If one of the two remaining voters crashes, is cut off, or reaches the deadline of its
-//!   stop in that time, writes need both of them back. A leader or a follower of release 0.6.0 does
-//!   not wait for the promotion, so its clean stop can have the same effect.
-//! - Once the leader has confirmed the stop of a voter of release 0.6.0, that voter never offers to
-//!   keep running. If another voter fails during the stop, no vote moves, and writes need one of
-//!   the two back.
+//!   stop in that time, writes need both of them back.
 //! - The leader does not wait for an impaired observer, or one on probation, to store the demotion.
 //!   If such a successor hangs just after its trial, it may still be promoted.
 //! - A slow disk does not weaken a voter's claim. An impaired observer that had to be promoted

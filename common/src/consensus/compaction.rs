@@ -332,9 +332,7 @@ impl Raft {
             // Send `stored_by_all` only to the members that get their heartbeats directly from the
             // leader. The others get theirs relayed by another member, and those already carry the
             // value.
-            let is_direct = |progress: &FollowerProgress| {
-                progress.pace != ReplicationPace::Fed || !self.has_relay()
-            };
+            let is_direct = |progress: &FollowerProgress| progress.pace != ReplicationPace::Fed;
             for (member, _) in leader.progress.iter().filter(|(_, progress)| is_direct(progress)) {
                 self.send_if_connected(
                     *member,

@@ -17,8 +17,7 @@ use crate::consensus::configuration::placement::{
     ConfigVersionAndPlacement, PROFILE_BYTES, VOTING_BYTES, VoterPlacement,
 };
 
-/// The most members that a cluster can have, counting voters, learners and observers. Cluster
-/// version 1 allows fewer; see [`capacity`].
+/// The most members that a cluster can have, counting voters, learners and observers.
 pub const MEMBERS_MAX: usize = capacity::MEMBERS_MAX;
 
 /// The most voters that a cluster can have. The leader exchanges messages with each voter for every
@@ -177,13 +176,6 @@ impl Configuration {
     /// Whether `node` is a voter or an observer, as opposed to a learner that waits for promotion.
     pub fn is_voter_or_observer(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.is_observer(node)
-    }
-
-    /// Whether `node` is a voter or an observer. An alias of [`Self::is_voter_or_observer`], kept
-    /// for programs written against earlier releases.
-    #[doc(hidden)]
-    pub fn has_place(&self, node: NodeId) -> bool {
-        self.is_voter_or_observer(node)
     }
 
     /// Returns a configuration in which `node` is the only member and a voter, for disaster

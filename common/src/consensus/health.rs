@@ -12,9 +12,7 @@
 //!    member, the leader appends an empty entry, and waits until the member has stored it.
 //! 5. A node also reports its `impairments`: a slow disk, and missing links.
 //!
-//! Reports concern only one link, and are never stored. So they go to every peer that supports
-//! cluster version 3, and protect a rolling upgrade even before it is finalized. None of this
-//! affects safety.
+//! Reports concern only one link, and are never stored. None of this affects safety.
 
 mod catch_up;
 mod impairments;
@@ -40,10 +38,6 @@ use crate::observe::Event;
 use crate::step::Recipients;
 use crate::step::held_effects::FlushSaveMode;
 use crate::storage::FreeSpace;
-
-/// The cluster version that introduced health reports, and the other messages that deal with
-/// lagging members.
-const VERSION: u32 = 3;
 
 /// The interval at which a timer rechecks this node's health while time alone can change it. For
 /// example, a running disk sync counts as hung once it has taken too long.
@@ -78,9 +72,7 @@ pub(super) struct HealthMonitor {
 impl HealthMonitor {
     pub(super) fn on_peer_up(&mut self, now: Time, hello: &Hello) {
         self.on_peer_down(hello.node);
-        if hello.protocol_max >= VERSION {
-            self.exchange.on_peer_up(now, hello.node, hello.protocol_max);
-        }
+        self.exchange.on_peer_up(now, hello.node);
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
@@ -111,7 +103,6 @@ impl HealthMonitor {
 impl Raft {
     /// Whether `member` is caught up, catching up, stalled or down, as far as this node knows.
     /// `member` may be this node.
-    #[doc(hidden)]
     pub fn progress_of(&self, member: NodeId) -> MemberProgress {
         self.report_of(member).progress
     }
@@ -156,39 +147,9 @@ impl Raft {
         self.report_of(self.leader()?).obstacle
     }
 
-    /// Whether `member` is connected and runs a release that sends health reports (cluster version
-    /// 3 or later). Always true for this node itself.
-    pub(crate) fn sends_reports(&self, member: NodeId) -> bool {
-        self.supports(member, VERSION)
-    }
-
-    /// Whether `member` is connected and its release supports the cluster version `version`. Always
-    /// true for this node itself.
-    ///
-    /// `version` must be at least 3, because the versions of older peers are not tracked here.
-    pub(super) fn supports(&self, member: NodeId, version: u32) -> bool {
-        member == self.config.node || self.health.exchange.version_of(member) >= Some(version)
-    }
-
-    pub(super) fn send_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
-        if self.version() >= 3 && self.sends_reports(to) {
-            self.send_if_connected(to, message, SendTiming::Now, effects);
-        }
-    }
-
-    /// Sends `message` if the peer's release supports the cluster version `version`, even if the
-    /// cluster as a whole still runs an older version. Use it only for messages that never lead to
-    /// a log entry, since older members could not read that entry.
-    pub(super) fn send_on_link(
-        &self,
-        version: u32,
-        to: NodeId,
-        message: Message,
-        effects: &mut Effects,
-    ) {
-        if self.supports(to, version) {
-            self.send_if_connected(to, message, SendTiming::Now, effects);
-        }
+    /// Sends `message` without waiting for the disk, if `to` is connected.
+    pub(super) fn send_now(&self, to: NodeId, message: Message, effects: &mut Effects) {
+        self.send_if_connected(to, message, SendTiming::Now, effects);
     }
 
     /// Records whether this node's storage quota for keys and history is used up. If this node is
@@ -276,18 +237,17 @@ impl Raft {
         self.send_report(own, peers, effects);
     }
 
-    fn send_report(&self, own: HealthReport, mut peers: Vec<NodeId>, effects: &mut Effects) {
+    fn send_report(&self, own: HealthReport, peers: Vec<NodeId>, effects: &mut Effects) {
+        if peers.is_empty() {
+            return;
+        }
         let impairments = &self.health.impairments;
-        if *impairments != Impairments::default() {
-            let newer: Vec<_> = peers.extract_if(.., |peer| self.supports(*peer, 5)).collect();
-            if !newer.is_empty() {
-                let message = Message::ImpairedHealth(own, impairments.clone());
-                effects.send_early(Recipients::Each(newer.into()), message);
-            }
-        }
-        if !peers.is_empty() {
-            effects.send_early(Recipients::Each(peers.into()), Message::Health(own));
-        }
+        let message = if *impairments == Impairments::default() {
+            Message::Health(own)
+        } else {
+            Message::ImpairedHealth(own, impairments.clone())
+        };
+        effects.send_early(Recipients::Each(peers.into()), message);
     }
 
     fn find_write_blocker(&mut self, now: Time) -> Option<WriteStallCause> {

@@ -10,7 +10,6 @@ use crate::consensus::{Raft, RaftRole};
 impl Raft {
     /// Panics if an invariant is broken. This reads the whole log in memory, so it is meant for the
     /// simulator and for tests.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         self.check_cheap_invariants();
         self.log.check_invariants();

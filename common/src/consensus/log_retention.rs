@@ -66,7 +66,7 @@ impl Raft {
     /// - one snapshot's size, for entries written during the transfer over a slow link;
     /// - half a snapshot's size, for entries written while the snapshot is saved and loaded.
     fn retained_bytes_max(&self) -> u64 {
-        let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
+        let spare = self.config.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);
         (snapshot / 2 * 3).saturating_add(self.config.log_kept_bytes as u64).min(spare)
     }

@@ -7,6 +7,7 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::term::{EntryId, Index};
 use distdb_protocol::time::Time;
 
+use crate::cluster::hello::PROTOCOL_MIN;
 use crate::consensus::configuration::{Change, Configuration};
 use crate::consensus::free_space::cost;
 use crate::consensus::log::{Entry, Payload};
@@ -27,6 +28,8 @@ pub enum NotNow {
     /// An earlier change is not committed yet, and only one change at a time is safe (thesis §4.1;
     /// M2).
     OtherChange,
+    /// The cluster version is below [`PROTOCOL_MIN`], and the leader has yet to raise it.
+    OldVersion,
 }
 
 impl Raft {
@@ -48,7 +51,25 @@ impl Raft {
         if self.configurations.latest_index() > self.commit_index {
             return Err(NotNow::OtherChange);
         }
+        if self.version() < PROTOCOL_MIN {
+            return Err(NotNow::OldVersion);
+        }
         Ok(())
+    }
+
+    /// At the leader: proposes to raise a cluster version below [`PROTOCOL_MIN`] to that version.
+    ///
+    /// Unlike `upgrade finalize`, this needs only a majority, because a member that lacks the
+    /// version can't connect. The entries of earlier leaders precede the raise in the log, so all
+    /// members apply them by the old rules.
+    pub(super) fn raise_old_version(&mut self, now: Time, effects: &mut Effects) {
+        if self.check_change() == Err(NotNow::OldVersion)
+            && !self.is_transferring()
+            && self.check_reserves(now, self.configuration()).is_ok()
+            && let Some(next) = self.configuration().after(&Change::Version(PROTOCOL_MIN))
+        {
+            self.append_configuration(now, next, effects);
+        }
     }
 
     /// Whether this leader may now propose a routine configuration change that leaves the voters
@@ -69,6 +90,15 @@ impl Raft {
         effects: &mut Effects,
     ) -> EntryId {
         assert_eq!(self.check_change(), Ok(()), "one change at a time");
+        self.append_configuration(now, next, effects)
+    }
+
+    fn append_configuration(
+        &mut self,
+        now: Time,
+        next: Configuration,
+        effects: &mut Effects,
+    ) -> EntryId {
         let before = self.configuration();
         let removed = next.removed().last().filter(|node| !before.is_removed(**node)).copied();
         let payload = Payload::Configuration(Box::new(next.clone()));

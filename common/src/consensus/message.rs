@@ -69,58 +69,52 @@ pub enum Message {
     /// Committed entries that a member relays to an observer, in answer to the observer's request
     /// (`Hungry`). The term is the sender's.
     ///
-    /// Has no entries if the sender no longer has them in memory. From cluster version 2 on, it
-    /// also has none if they were already sent.
+    /// Has no entries if the sender no longer has them in memory. It also has none if they were
+    /// already sent.
     Fed(Append),
     /// A heartbeat of the leader that reaches observers indirectly: each member passes it on to the
-    /// observers to which it relays the log. From cluster version 2 on.
+    /// observers to which it relays the log.
     Relayed(Relayed),
     /// An observer cancels its request for relayed log entries. The receiver stops sending, and
-    /// forgets what it has sent, so a new request starts afresh. From cluster version 2 on.
+    /// forgets what it has sent, so a new request starts afresh.
     Sated,
     /// An observer complains to the leader that the given member fails to relay the log to it.
-    /// `None` means that the observer hears from nobody. From cluster version 2 on.
+    /// `None` means that the observer hears from nobody.
     Unfed(Option<NodeId>),
-    /// The sender's health report. Sent only to peers that support cluster version 3.
+    /// The sender's health report.
     Health(HealthReport),
     /// The sender offers to take over the leadership, and can reach a majority that can store
     /// writes. It offers this if the leader can't reach such a majority, or if the sender is in the
-    /// zone preferred for leaders and the leader is not. Sent only to peers that support cluster
-    /// version 3.
+    /// zone preferred for leaders and the leader is not.
     Volunteer,
     /// An observer tells the leader which members it is connected to. The leader then picks one of
-    /// these to relay the log to it. Sent only to peers that support cluster version 3.
+    /// these to relay the log to it.
     Reaches(Vec<NodeId>),
-    /// The sender is about to stop. From cluster version 3 on.
+    /// The sender is about to stop.
     Stopping,
     /// How long each listed member has been down or behind. The leader sends this to the voters,
-    /// and they pass it on to the next leader, so the times survive a leader change. From cluster
-    /// version 3 on.
+    /// and they pass it on to the next leader, so the times survive a leader change.
     Absent(Vec<(NodeId, MemberAbsence)>),
     /// The sender asks the leader to record the sender's settings, such as its zone, in the
-    /// cluster's configuration. From cluster version 3 on.
+    /// cluster's configuration.
     Profile(Profile),
     /// The sender asks the leader to record the sender's settings in the cluster's configuration.
-    /// Unlike `Profile`, it includes the voting settings, such as `--observer`. From cluster
-    /// version 4 on.
+    /// Unlike `Profile`, it includes the voting settings, such as `--observer`.
     VotingProfile(Profile, VotingSettings),
-    /// The answer to `Stopping`. Sent only to peers that support cluster version 4.
+    /// The answer to `Stopping`.
     StopConfirmed,
-    /// How often each of these members has failed recently. Sent only to peers that support cluster
-    /// version 4.
+    /// Never sent. It keeps the positions of the later variants on the wire.
     Failures(Vec<(NodeId, u32)>),
     /// The recent failures of members, as known to the sender. `counts` holds
     /// `(member, number of failures, time since the last one)`. `uptime` is how long the sender has
-    /// been running. Sent only to peers that support cluster version 5.
+    /// been running.
     AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
-    /// The health report of a member with a slow disk or missing links. Sent only to peers that
-    /// support cluster version 5.
+    /// The health report of a member with a slow disk or missing links.
     ImpairedHealth(HealthReport, Impairments),
 }
 
 /// For how long a member has been absent, by the leader's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct MemberAbsence {
     /// How long the member has been down, silent, behind or unreliable.
     pub(super) idle: Duration,
@@ -130,12 +124,8 @@ pub struct MemberAbsence {
     pub(super) has_stopped: bool,
 }
 
-#[doc(hidden)]
-pub use MemberAbsence as Absence;
-
 /// A member's report of its own health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct HealthReport {
     pub(super) progress: MemberProgress,
     pub(super) is_disk_full: bool,
@@ -152,7 +142,6 @@ impl HealthReport {
 /// The faults that a member can have even while it keeps up with the log: a slow disk, and missing
 /// links to other members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Impairments {
     /// Whether the member's syncs take longer than a second.
     pub(super) is_disk_slow: bool,
@@ -188,7 +177,7 @@ pub struct Relayed {
     pub commit: Index,
     /// The last committed entry that all members have; see [`Message::Everywhere`].
     pub everywhere: Index,
-    /// Whether the cluster has disk space for writes; see [`Append::has_room`].
+    /// Whether the cluster has disk space for writes; see [`Append::has_space`].
     pub has_space: bool,
     /// The time until the leader next sends a heartbeat for members to relay to observers.
     pub interval_ms: u32,
@@ -219,7 +208,7 @@ pub struct Append {
     ///
     /// Don't rename this field or [`Appended::room`]: they are released API, and Rust has no
     /// aliases for fields.
-    pub has_room: bool,
+    pub has_space: bool,
 }
 
 /// The answer to AppendEntries.
@@ -235,7 +224,7 @@ pub struct Appended {
     /// with its own.
     pub checkpoint: Option<(Index, u64)>,
     /// The free space on the follower's disk.
-    pub room: FreeSpace,
+    pub free_space: FreeSpace,
 }
 
 impl Message {

@@ -23,7 +23,6 @@ use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::term::Index;
 use distdb_protocol::time::{Time, millis};
 
-use crate::config::Policy;
 use crate::consensus::autopilot::absences::AbsenceClocks;
 use crate::consensus::autopilot::probation::Probations;
 use crate::consensus::autopilot::reservations::Reservations;
@@ -44,7 +43,6 @@ const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
 /// The state that every member keeps for the autopilot.
 #[derive(Debug)]
 pub(super) struct Placement {
-    pub(super) policy: Policy,
     pub(super) started_at: Time,
     absences: AbsenceClocks,
     probations: Probations,
@@ -78,7 +76,6 @@ pub(super) struct Steering {
 impl Placement {
     pub(super) fn new(election_timeout: Duration) -> Self {
         Self {
-            policy: Policy::default(),
             started_at: Time::default(),
             absences: AbsenceClocks::new(election_timeout),
             probations: Probations::new(election_timeout),
@@ -96,13 +93,8 @@ impl Steering {
 }
 
 impl Raft {
-    pub(crate) fn set_policy(&mut self, policy: Policy) {
-        self.placement.policy = policy;
-    }
-
     /// A message for the operator that says why no further node should be stopped yet: a change of
     /// the voters is pending. `None` if none is. Works on any member, not just the leader.
-    #[doc(hidden)]
     pub fn pending_vote(&self, now: Time) -> Option<String> {
         decide(&self.facts(now, self.configuration())).pending.map(|pending| pending.to_string())
     }

@@ -133,7 +133,7 @@ impl Raft {
         let term = self.term;
         let is_traced = self.config.is_traced;
         let send = |prev, entries, effects: &mut Effects| {
-            let append = Append { term, prev, entries, commit, round, has_room: has_space };
+            let append = Append { term, prev, entries, commit, round, has_space };
             if is_traced {
                 effects.observe(trace::sent(to, &append));
             }
@@ -201,7 +201,7 @@ impl Raft {
             return; // The answer is for an earlier term, even if this node led that one (R8).
         }
         progress.last_heard_at = Some(now);
-        progress.free_space = appended.room;
+        progress.free_space = appended.free_space;
         let is_stalled = reported == MemberProgress::Stalled;
         progress.last_working_at = if is_stalled { progress.last_working_at } else { now };
         if appended.round <= leader.rounds.last {
@@ -215,7 +215,7 @@ impl Raft {
                     progress.on_advanced(now, leader.rounds.last, reported, &self.log);
                     leader.steering.on_stored();
                 }
-                if appended.room.is_full() {
+                if appended.free_space.is_full() {
                     // The member's disk is full, so it will also reject the other messages in
                     // flight. Stop pipelining, and continue after its last stored entry.
                     progress.probe(progress.match_index().next());

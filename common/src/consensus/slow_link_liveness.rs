@@ -39,7 +39,7 @@ impl Raft {
         let Some(leader) = self.leader() else { return };
         if from == leader {
             self.leader_heard_at = now;
-        } else if self.has_relay() && self.feeding.is_awaited(from) {
+        } else if self.feeding.is_awaited(from) {
             // A long message is arriving from the member that relays the log to this observer.
             // Entries and heartbeats may be queued behind it, so restart their timeouts.
             self.relay.restart(now);
@@ -75,7 +75,8 @@ impl Raft {
 
     fn send_special_outcome(&self, to: NodeId, term: Term, outcome: Match, effects: &mut Effects) {
         let round = if term == self.term { self.round } else { 0 };
-        let answer = Appended { term, round, outcome, checkpoint: None, room: self.free_space };
+        let answer =
+            Appended { term, round, outcome, checkpoint: None, free_space: self.free_space };
         self.send_in_term(to, Message::Appended(answer), effects);
     }
 }

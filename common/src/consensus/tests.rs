@@ -21,7 +21,7 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{Ballot, EntryId, Match, Stamp};
 
 use super::*;
-use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
+use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::config::Keeping;
 use crate::consensus::configuration::{Change, Configuration};
 use crate::consensus::log::{Entry, Payload};
@@ -161,19 +161,11 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     /// Notifies `node` that `peer` is connected, with this heartbeat interval.
     pub(crate) fn connect_at(&mut self, node: u64, peer: u64, heartbeat: Duration) {
         let hello = Hello {
-            protocol_min: PROTOCOL,
-            protocol_max: PROTOCOL,
-            keys: Default::default(),
             cluster: Some(ClusterId(7)),
-            node: NodeId(peer),
-            name: name(peer),
-            address: format!("n{peer}:7101"),
             incarnation: Incarnation(1),
             epoch: 1,
-            mode: Mode::Raft,
-            purpose: Purpose::Messages,
             heartbeat,
-            clock: 0,
+            ..Hello::new(NodeId(peer), name(peer), format!("n{peer}:7101"))
         };
         self.step(node, Input::PeerUp(Box::new(hello)));
     }
@@ -377,6 +369,7 @@ fn config(node: u64) -> Config {
         keeping: Keeping::default(),
         seed: 1,
         is_traced: false,
+        policy: Default::default(),
     }
 }
 
@@ -406,10 +399,16 @@ pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) ->
     let entries = terms.iter().map(entry).collect();
     let term = Term(term);
     let commit = Index(commit);
-    Message::Append(Append { term, prev, entries, commit, round: 0, has_room: true })
+    Message::Append(Append { term, prev, entries, commit, round: 0, has_space: true })
 }
 
 pub(crate) fn appended(term: u64, outcome: Match, round: u64) -> Message {
     let term = Term(term);
-    Message::Appended(Appended { term, round, outcome, checkpoint: None, room: FreeSpace::Free })
+    Message::Appended(Appended {
+        term,
+        round,
+        outcome,
+        checkpoint: None,
+        free_space: FreeSpace::Free,
+    })
 }

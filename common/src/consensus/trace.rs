@@ -85,7 +85,7 @@ impl Raft {
 
 /// The trace event for an `Append` that the leader sends.
 pub(super) fn sent(to: NodeId, append: &Append) -> RaftEvent {
-    let Append { term, prev, entries, commit, round, has_room: _ } = append;
+    let Append { term, prev, entries, commit, round, has_space: _ } = append;
     RaftEvent::SendAppend {
         to,
         term: term.0,

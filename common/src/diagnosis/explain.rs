@@ -289,7 +289,7 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
 fn advice_on_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<String> {
     let raft = raft_mode.raft();
     let mut next = advice.reconnect()?;
-    if raft.version() >= 3 && raft.absent_non_voters().next().is_some() {
+    if raft.absent_non_voters().next().is_some() {
         next += "; if the absent non-voters are gone for good, run distdbctl member prune";
     }
     Some(next)

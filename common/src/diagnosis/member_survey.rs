@@ -27,7 +27,6 @@ impl Node {
             node: self.config.node,
             name: self.config.name.clone(),
             last: self.raft().map(|raft| raft.log().last()).unwrap_or_default(),
-            is_estimate: false,
             leader: leader.map(|member| member.name.clone()),
             voters: logged(true),
             non_voters: logged(false),
@@ -40,7 +39,6 @@ impl Node {
     }
 
     /// Returns the membership configurations in this node's log, and the id of its last entry.
-    #[doc(hidden)]
     pub fn configuration_history(&self) -> History {
         self.raft().map_or_else(History::default, |raft| History {
             configurations: raft.configuration_history(),

@@ -33,7 +33,6 @@ impl Node {
     }
 
     /// Returns the answer to `ready`: whether this node should get new clients.
-    #[doc(hidden)]
     pub fn ready(&self, now: Time, host: &HostFacts) -> Check {
         self.readiness(now, host).takes_new_clients
     }
@@ -144,8 +143,7 @@ impl Node {
         let faults = faults.chain(self.broadcast.divergence());
         let faults: Vec<_> = faults.collect();
         let ok = up == all && faults.is_empty();
-        let warning = self.raft().and_then(Raft::observer_warning);
-        let reasons = self.lagging_members().chain(faults).chain(warning).chain([reason]);
+        let reasons = self.lagging_members().chain(faults).chain([reason]);
         let reasons: Vec<_> = reasons.collect();
         Check { ok, reason: reasons.join("; ") }
     }

@@ -267,7 +267,7 @@ impl<'a> RecoveryAdvice<'a> {
         let answered = || self.findings.survey.knowledge().chain([&self.own]);
         let all: BTreeMap<_, _> =
             answered().map(|known| (known.node, NodeElectionKnowledge::knowing(known))).collect();
-        answered().all(|known| known.leader.is_none() && !known.is_estimate)
+        answered().all(|known| known.leader.is_none())
             && self.running.keys().all(|id| all.contains_key(id))
             && ElectionForecast::of(&all) == ElectionForecast::Deadlocked
     }

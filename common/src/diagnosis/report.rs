@@ -13,7 +13,7 @@ use distdb_protocol::ops::{self, line};
 use distdb_protocol::sizes;
 use distdb_protocol::time::Time;
 
-use crate::cluster::greeting::StorageLimits;
+use crate::config::StorageLimits;
 use crate::diagnosis::zones;
 use crate::modes::raft::RaftMode;
 use crate::node::{HostFacts, Node};
@@ -39,9 +39,9 @@ impl Node {
                 nesting: line::NESTING_MAX,
                 outstanding: ops::OUTSTANDING_MAX,
                 key_bytes: sizes::KEY_BYTES_MAX,
-                value_bytes: match (self.config.mode, self.cluster_version()) {
-                    (Mode::Raft, 2..) => sizes::RAFT_VALUE_BYTES_MAX,
-                    (_, _) => sizes::VALUE_BYTES_MAX,
+                value_bytes: match self.config.mode {
+                    Mode::Raft => sizes::RAFT_VALUE_BYTES_MAX,
+                    Mode::Causal | Mode::Broadcast => sizes::VALUE_BYTES_MAX,
                 },
             },
             peer,
@@ -98,7 +98,6 @@ impl Node {
 
     /// Returns this node's configured limits on the size of the key history and of the stored data.
     /// While this node is the leader, its limits apply to the whole cluster.
-    #[doc(hidden)]
     pub fn storage_limits(&self) -> StorageLimits {
         StorageLimits::from(&self.config.keeping)
     }

@@ -20,7 +20,7 @@ pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
         raft.pending_vote(now).map(|reason| format!("{reason}; wait for distdbctl health"));
     let unlinked =
         raft.unlinked_voters().map(|reason| format!("{reason}; check the network between them"));
-    let votes = [unlinked, pending.or_else(|| voting_observer(members)), raft.observer_warning()];
+    let votes = [unlinked, pending.or_else(|| voting_observer(members))];
     let settings = [differing_forget_after(members), differing_seat_after(members)];
     let all = votes.map(|is| ("votes", is)).into_iter().chain(settings.map(|is| ("settings", is)));
     all.filter_map(|(what, is)| Some(Fact { what: what.to_owned(), is: is?, ok: false }))

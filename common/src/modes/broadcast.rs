@@ -69,8 +69,8 @@
 //! # Not done
 //!
 //! - Only the membership is durable, not the keys. Use causal or raft mode where that matters.
-//! - A starting node fetches a whole copy, and so does a repair from a peer of release 0.6.0 or
-//!   earlier. A donor serves these transfers at once, without the queue of incremental repairs.
+//! - A starting node fetches a whole copy. A donor serves these transfers at once, without the queue
+//!   of incremental repairs.
 
 mod comparison;
 pub mod doubt;
@@ -82,19 +82,18 @@ mod prefix_deletion;
 mod read;
 mod repair;
 mod restart;
-mod standalone;
 mod status_report;
 mod sync;
 mod sync_donor;
+#[cfg(test)]
+mod tests;
 mod trace_events;
 mod with_membership;
 mod write;
 
-#[doc(hidden)]
-pub use crate::cluster::membership::Record;
-pub use standalone::Broadcast;
 pub(crate) use with_membership::ReplicaWithMembership;
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use distdb_protocol::identity::{Incarnation, NodeId};
@@ -107,7 +106,7 @@ use distdb_protocol::time::{Time, Timers};
 use distdb_store::broadcast::Store;
 
 use crate::cluster::hello::Hello;
-use crate::cluster::membership::{MembersView, Membership, MembershipEvent};
+use crate::cluster::membership::{MembersView, Membership, MembershipEvent, Record};
 use crate::config::Config;
 use crate::modes::broadcast::comparison::ComparisonRounds;
 use crate::modes::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
@@ -115,7 +114,7 @@ use crate::modes::broadcast::prefix_deletion::BroadcastPrefixDeletions;
 use crate::modes::broadcast::repair::RepairTurns;
 use crate::modes::broadcast::restart::RestartGuard;
 use crate::modes::broadcast::sync::BroadcastSyncProgress;
-use crate::step::{Answer, RequestId};
+use crate::step::{Answer, Input, Protocol, RequestId};
 
 /// How many election timeouts a starting node waits for a member from which it can fetch the keys.
 /// After that, it may begin to serve clients without those keys.
@@ -171,6 +170,29 @@ enum BroadcastTimer {
 }
 
 type Effects = crate::step::Effects<Broadcast>;
+
+/// Names the types of broadcast mode's effects. It has no values, because a node steps the replica
+/// together with the membership, which all modes share ([`ReplicaWithMembership`]).
+#[derive(Debug)]
+pub(crate) enum Broadcast {}
+
+impl Protocol for Broadcast {
+    type Message = message::Message;
+    type Record = Record;
+    type Snapshot = Infallible;
+
+    fn step(&mut self, _: Time, _: Input<Self::Message, Infallible>, _: &mut Effects) {
+        match *self {}
+    }
+
+    fn flush(&mut self, _: Time, _: &mut Effects) {
+        match *self {}
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        match *self {}
+    }
+}
 
 impl BroadcastReplica {
     /// Creates a replica that has no keys and is not ready.
@@ -255,8 +277,7 @@ impl BroadcastReplica {
     }
 
     fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
-        let mut link = BroadcastPeer::new(hello.name.clone(), hello.incarnation);
-        link.compares = hello.protocol_max >= comparison::VERSION;
+        let link = BroadcastPeer::new(hello.name.clone(), hello.incarnation);
         self.links.connect(hello.node, link);
         self.on_links_changed(now, Some(hello.node), effects);
         self.consider_sync(now, effects);

@@ -263,7 +263,7 @@ impl Protocol for Causal {
             | Input::Forming(_)
             | Input::Reception(_)
             | Input::Removed
-            | Input::Room { .. }
+            | Input::Writable { .. }
             | Input::Retire => {}
             Input::Stop => {
                 self.end_all_acks(effects);

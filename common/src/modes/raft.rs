@@ -33,6 +33,7 @@ mod leadership;
 mod lease_renewals;
 mod log_replay;
 pub mod message;
+mod old_version;
 mod partial_reply;
 mod query;
 mod read_executor;
@@ -47,9 +48,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use RaftMode as Desk;
-#[doc(hidden)]
 pub use background_jobs::BackgroundJob;
 pub use failures::{awaits, has_keys};
 pub(crate) use log_replay::RaftModeLogReplay;
@@ -74,12 +72,12 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::cluster::joining::Refusal;
-use crate::config::{Config, Policy};
+use crate::config::Config;
 use crate::consensus::record::Record;
 use crate::consensus::{self, Raft, RecoverError, SendTiming, Standing};
 use crate::modes::raft::clients::ClientRequests;
 use crate::modes::raft::leadership::{LeaderStepContext, Leadership, holds_all_writes};
-use crate::modes::raft::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
+use crate::modes::raft::message::{Answered, Ask, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::modes::raft::partial_reply::FullOrPartialReply;
 use crate::modes::raft::replica::Replica;
 use crate::modes::raft::responder::{LeaderRequestOrigin, RaftResponder};
@@ -169,7 +167,7 @@ impl Protocol for RaftMode {
             }
             Input::PeerUp(hello) => {
                 self.leadership.forget_peer(hello.node);
-                self.replica.on_peer_up(hello.node, hello.protocol_max);
+                self.replica.on_peer_up(&hello);
                 self.step_raft(now, Input::PeerUp(hello), effects);
             }
             other => {
@@ -372,7 +370,7 @@ impl RaftMode {
         } else if let Some(leader) = self.raft().leader() {
             self.clients.forward_own(
                 leader,
-                command,
+                Ask::Propose(command),
                 &mut RaftResponder::early(&self.replica, effects),
             );
         }
@@ -436,10 +434,6 @@ impl RaftMode {
     /// Returns all removed members, if any member was removed since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.replica.raft_mut().take_removed()
-    }
-
-    pub(crate) fn set_policy(&mut self, policy: Policy) {
-        self.replica.raft_mut().set_policy(policy);
     }
 
     pub(crate) fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
@@ -547,6 +541,7 @@ impl RaftMode {
                 RaftModeTimer::Maintenance => {
                     self.as_leader(effects).repeat_renewals();
                     self.as_leader(effects).maintain();
+                    self.request_raise(effects);
                     self.dispatch(now, effects);
                 }
                 RaftModeTimer::Sweep | RaftModeTimer::Continue => {} // Each batch ends with this work.
@@ -554,11 +549,12 @@ impl RaftMode {
         }
     }
 
-    /// Sets the maintenance timer. A follower needs it only to retry requests or a mode change.
+    /// Sets the maintenance timer. A follower needs it only to retry requests, a mode change, or the
+    /// raise of an old cluster version.
     fn plan_maintenance(&mut self, now: Time) {
         let is_waiting =
             self.clients.deadline().is_some() || self.state().modes.open_change().is_some();
-        if self.raft().leads() || is_waiting {
+        if self.raft().leads() || is_waiting || self.replica.has_old_version() {
             let next = now.next_beat(self.replica.config().heartbeat_interval);
             self.timers.set_first(RaftModeTimer::Maintenance, next);
         }

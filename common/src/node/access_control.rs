@@ -157,7 +157,6 @@ impl Node {
 
     /// Returns the answer to an `explain` request if the access rules deny its user the read or
     /// write that it asks about. Returns `None` for any other call.
-    #[doc(hidden)]
     pub fn explain_denial(&self, now: Time, call: &Call, host: HostFacts) -> Option<Explain> {
         let Request::Explain(args) = &call.request else { return None };
         let key = args.key.as_ref()?;
@@ -179,7 +178,6 @@ impl Node {
 
     /// Returns whether this node's current state would allow the request of an etcd user. The audit
     /// log uses this prediction; it does not decide whether the request is executed.
-    #[doc(hidden)]
     pub fn would_authorize(&self, request: &Request) -> bool {
         let state = self.raft_mode.as_ref().map(RaftMode::state);
         state.is_none_or(|state| state.authorize(request.etcd_user(), request.unwrapped()).is_ok())
@@ -187,7 +185,6 @@ impl Node {
 
     /// Returns `true` if the etcd user `user` exists, and `hash` is not the hash of its password.
     /// Returns `false` if this node does not know the user, or if authentication is disabled.
-    #[doc(hidden)]
     pub fn is_wrong_password(&self, user: &str, hash: &str) -> bool {
         self.raft_mode
             .as_ref()

@@ -18,7 +18,6 @@ const NAMED_MAX: usize = 100;
 impl Node {
     /// Returns the table of agents, and the current time on the clock by which they expire. Returns
     /// `None` if the node has no log.
-    #[doc(hidden)]
     pub fn agents(&self) -> Option<(&Arc<Agents>, Stamp)> {
         self.raft_mode.as_ref().map(|raft_mode| (&raft_mode.state().agents, raft_mode.read_stamp()))
     }
@@ -44,7 +43,6 @@ impl Node {
 
     /// Returns whether this node's state can be taken as up to date: it passes its readiness check,
     /// and it is the leader or has recently heard from the leader.
-    #[doc(hidden)]
     pub fn is_fresh(&self, now: Time) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now))
             && self.ready(now, &HostFacts::default()).ok
@@ -56,7 +54,6 @@ impl Node {
     /// - It does not hear from a leader, but is connected to a majority of the voters.
     /// - It was not removed, and its state has not diverged from that of the other members.
     /// - `fresh_at`, when [`Self::is_fresh`] was last true, is less than two election timeouts ago.
-    #[doc(hidden)]
     pub fn awaits_election(&self, now: Time, fresh_at: Time) -> bool {
         now.since(fresh_at) < self.config.election_timeout * 2
             && self.raft_mode.as_ref().is_some_and(|raft_mode| {
@@ -69,35 +66,29 @@ impl Node {
     }
 
     /// Records that the link to an agent (a non-member node that relays clients' requests) went up
-    /// or down. The agent is identified by `index`, the log index of its enrolment. Public only for
-    /// backward compatibility; new code passes `Input::AgentLink`.
-    #[doc(hidden)]
-    pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
+    /// or down. The agent is identified by `index`, the log index of its enrolment.
+    pub(super) fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.on_agent_link(now, index, is_up);
         }
     }
 
     /// Records that nothing listens at the address of `member`, so no agent can be connected to
-    /// that member. This method handles `Input::PortClosed`, and is public only for backward
-    /// compatibility.
-    #[doc(hidden)]
-    pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
+    /// that member.
+    pub(super) fn on_port_closed(&mut self, now: Time, member: NodeId) {
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.on_port_closed(now, member);
         }
     }
 
     /// Proposes a Raft log entry that enrols an agent (a non-member node that relays clients'
-    /// requests). Does nothing if there is no leader. Public only for backward compatibility; new
-    /// code passes `Input::Enrol`.
-    #[doc(hidden)]
-    pub fn on_enrol_request(
+    /// requests). Does nothing if there is no leader.
+    pub(super) fn on_enrol_request(
         &mut self,
         enrol_request: AgentEnrolRequest,
         effects: &mut Effects<Self>,
     ) {
-        let replace_after_ms = millis(self.replace_after);
+        let replace_after_ms = millis(self.config.policy.replace_after);
         self.with_raft_mode(effects, |raft_mode, inner| {
             raft_mode.enrol(enrol_request, replace_after_ms, inner);
         });

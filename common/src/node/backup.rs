@@ -74,32 +74,14 @@ impl Node {
         }
     }
 
-    /// Returns a snapshot from which this node can restart as a one-member cluster, after the
-    /// majority is lost. Returns `None` if the node has no Raft log, or is not a member.
-    ///
-    /// The snapshot marks the other members as removed, so they stop when they connect to this
-    /// node.
-    ///
-    /// Those members may have issued revisions that this node never saw. To avoid reusing them, the
-    /// snapshot's revision jumps ahead. The history is compacted too, so that no watch can resume
-    /// from such a revision.
-    pub fn into_survivor(self) -> Option<Snapshot> {
-        self.into_survivor_snapshot(0)
-    }
-
-    /// Returns the snapshot with which this node continues as the only member of its cluster, as
-    /// [`Self::into_survivor`] does. It also marks as removed the members that this node knows only
-    /// from the other nodes' answers in `survey`.
-    pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
-        self.into_survivor_at(survey, 0)
-    }
-
     /// Returns the snapshot with which this node restarts as a one-member cluster, after the
     /// majority is lost. All other members that this node or `survey` knows are marked as removed.
     ///
+    /// They stop when they connect to this node. They may have issued revisions that this node never
+    /// saw, so the revision jumps ahead, and the history is compacted.
+    ///
     /// The new revision is derived from `unix_us`, the Unix time in microseconds, unless the clock
     /// is obviously wrong. That puts the revision above those of earlier recoveries and restores.
-    #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
         let own = self.config.node;
         let running = survey.running(&self.knowledge());
@@ -111,7 +93,7 @@ impl Node {
     }
 
     /// Builds a snapshot from which this node can restart as a one-member cluster, after the
-    /// majority is lost (see [`Self::into_survivor`]). The revision and the log index jump ahead,
+    /// majority is lost. The revision and the log index jump ahead,
     /// to values derived from `unix_us`, the Unix time in microseconds. If that time is implausible
     /// or yields too low a value, they jump by at least `RECOVERY_GAP` instead.
     fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {

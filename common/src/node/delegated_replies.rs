@@ -12,23 +12,12 @@ use crate::step::held_effects::DurabilityRequirement;
 use crate::step::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 
 impl Node {
-    /// Leaves the successful replies to `member_invite` and `backup` to the code that drives this
-    /// node, such as the daemon. That code must then use [`Self::submit`], and answer the requests
-    /// in [`super::Submitted::delegated`].
-    ///
-    /// By default the node answers these requests itself, without an invitation token or backup
-    /// data.
-    pub fn delegate_replies(&mut self) {
-        self.delegates_replies = true;
-    }
-
     /// Returns the expensive jobs that the caller must run outside its main loop. After each job
     /// ends, the caller must call [`Self::submit`] again.
     ///
     /// `cost_max` sets the threshold for future work: anything that takes longer than examining
     /// that many keys becomes a job. Until this method is first called, the node does all work
     /// inline.
-    #[doc(hidden)]
     pub fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.raft_mode.as_mut().map(|raft_mode| raft_mode.take_jobs(cost_max)).unwrap_or_default()
     }
@@ -40,11 +29,7 @@ impl Node {
         if let Request::List(range) = request {
             return !request.takes_consensus() && self.may_span_modes(range);
         }
-        self.delegates_replies
-            && matches!(
-                request,
-                Request::MemberInvite(_) | Request::AgentInvite(_) | Request::Backup(_)
-            )
+        matches!(request, Request::MemberInvite(_) | Request::AgentInvite(_) | Request::Backup(_))
     }
 
     pub(super) fn on_partial_reply(&mut self, partial: RaftReplyPart, effects: &mut Effects<Self>) {
@@ -81,24 +66,12 @@ impl Node {
         }
     }
 
-    /// Answers an invitation or backup request in a cluster without a Raft log.
-    ///
-    /// The node itself can't produce an invitation's token or a backup's data. So if
-    /// [`Self::delegate_replies`] was called, this queues the request for the daemon to answer, and
-    /// returns `None`. Otherwise it returns a reply without the token or data. Either reply is
-    /// built from `facts`.
-    pub(super) fn reply_or_delegate(
-        &mut self,
-        request: RequestId,
-        facts: ReplyFacts,
-    ) -> Option<Reply> {
-        if !self.delegates_replies {
-            return Some(facts.into_bare_reply());
-        }
+    /// Leaves the reply to an invitation or backup request to the driver, in a cluster without a
+    /// Raft log. The node itself can't produce an invitation's token or a backup's data.
+    pub(super) fn delegate(&mut self, request: RequestId, facts: ReplyFacts) {
         self.delegated.push((
             DurabilityRequirement::Visible,
             Delegated { request, header: self.header(), facts },
         ));
-        None
     }
 }

@@ -133,12 +133,6 @@ impl<D: Disk> Storage<D> {
         self.log.as_ref().map_or(u64::MAX, Wal::free_bytes)
     }
 
-    /// The former name of [`Self::reserved_bytes`], kept for released programs.
-    #[doc(hidden)]
-    pub fn room(&self) -> u64 {
-        self.reserved_bytes()
-    }
-
     /// Removes the log segments and older snapshots that a snapshot of `kind` has made obsolete.
     /// That snapshot must be on the disk, and cover at least the position `mark`.
     ///

@@ -60,18 +60,6 @@ impl Node {
         Ok(free_space)
     }
 
-    /// The former name of [`Self::check_free_space`], kept for backward compatibility.
-    #[doc(hidden)]
-    pub fn look_for_room<D: Disk>(
-        &mut self,
-        now: Time,
-        storage: &mut Storage<D>,
-        bytes: usize,
-        effects: &mut Effects<Self>,
-    ) -> io::Result<FreeSpace> {
-        self.check_free_space(now, storage, bytes, effects)
-    }
-
     /// Returns how large the write-ahead log may grow on this disk. Space must remain for the old
     /// and the new snapshots together, because the old ones are deleted only once the new ones are
     /// complete. Otherwise no snapshot could be written, and the log could never be truncated.

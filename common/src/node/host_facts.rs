@@ -7,7 +7,7 @@ use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::cluster::{Explain, Fact};
 use distdb_protocol::ops::status::PeerStatus;
 
-use crate::cluster::greeting::StorageLimits;
+use crate::config::StorageLimits;
 
 /// What the daemon knows about its files and network links. The default value reports nothing.
 #[derive(Debug, Clone, Default)]
@@ -24,15 +24,12 @@ pub struct HostFacts {
     pub running_syncs: BTreeMap<NodeName, Duration>,
     /// The address of a seed node that claims to be in this cluster, but has a key that this node
     /// does not know.
-    #[doc(hidden)]
     pub unknown_member: Option<String>,
     /// If set, the node is reported as not ready for this reason, whatever its protocols say. The
     /// daemon sets it while it is stopping, or has taken itself out of service (self-fencing).
-    #[doc(hidden)]
     pub out_of_service: Option<String>,
     /// The storage limits that the leader has announced. `None` if this node is the leader, or has
     /// not heard them.
-    #[doc(hidden)]
     pub leader_limits: Option<StorageLimits>,
 }
 

@@ -110,7 +110,7 @@ impl Node {
             return Ok(Reception::Removed);
         }
         let version = self.cluster_version();
-        let known = hello.protocol_max;
+        let known = hello.newest();
         if known < version {
             let reason = format!(
                 "the cluster is at version {version}, but the distdbd of {name} supports only \
@@ -137,7 +137,7 @@ impl Node {
         } else if !self.is_invited(now, &hello, ticket.ok_or(Denial::Unknown)?)? {
             return Ok(Reception::Wait);
         } else if self.other_members().all(|member| member.name != name) {
-            capacity::check(self.other_members().count() + 1, version, false)?;
+            capacity::check(self.other_members().count() + 1)?;
         }
         self.welcome(hello, effects)
     }

@@ -1,8 +1,8 @@
 //! Drives the [prober](crate::cluster::probing), and sends the modes' heartbeats with its probes.
 //!
-//! A node switches from heartbeats to probes when its cluster is large enough and its cluster
-//! version supports them, or when a peer probes it. The node never switches back. A peer is probed
-//! at every interval until it answers, so a peer that still expects heartbeats misses none.
+//! A node switches from heartbeats to probes when its cluster is large enough, or when a peer
+//! probes it. The node never switches back. A peer is probed at every interval until it answers, so
+//! a peer that still expects heartbeats misses none.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use distdb_protocol::time::Time;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::probing::{
-    HEARTBEAT_MEMBERS_MAX, InboundPeerTrafficKind, OutgoingProbe, Probe, Prober, VERSION,
+    HEARTBEAT_MEMBERS_MAX, InboundPeerTrafficKind, OutgoingProbe, Probe, Prober,
 };
 use crate::consensus;
 use crate::modes::broadcast;
@@ -164,21 +164,15 @@ impl Node {
     /// Sends the pending liveness probes at once, even during a disk sync. The prober may also ask
     /// for a peer to be sent this node's broadcast and causal heartbeats. Those wait for the sync.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
-        // Switch from all-to-all heartbeats to probes once the cluster is large enough, and its
-        // version supports them.
+        // Switch from all-to-all heartbeats to probes once the cluster is large enough.
         let has_heartbeats = self.membership.deadline().is_some();
-        if has_heartbeats
-            && self.membership.members().len() > HEARTBEAT_MEMBERS_MAX
-            && self.cluster_version() >= VERSION
-        {
+        if has_heartbeats && self.membership.members().len() > HEARTBEAT_MEMBERS_MAX {
             self.begin_probing(now);
         }
         let Some(PeerProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
-            // Don't probe a peer whose release is too old to understand probes. Such a peer can
-            // still be connected if a cluster upgrade was started, but never committed.
-            if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
+            if self.membership.is_connected(to) && !self.membership.is_stalled(now) {
                 let probe = Probe { state: self.broadcast.state_of(to), ..probe };
                 effects.send_early(Recipients::One(to), Message::Probe(probe));
             }

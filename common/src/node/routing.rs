@@ -148,7 +148,7 @@ impl Node {
 
     fn check_version(&self, request: &Request) -> Result<(), Failure> {
         check_value_length(request)?;
-        request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
+        request.check_version(self.cluster_version())
     }
 
     /// Returns the replication mode that serves a `list` request. If the range may hold keys of
@@ -301,16 +301,17 @@ impl Node {
         let Some(op) = NodeLocalRequest::of(call.request) else { return Some(Err(unknown(name))) };
         Some(match op {
             NodeLocalRequest::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
-            NodeLocalRequest::MemberInvite(invite) => self
+            NodeLocalRequest::MemberInvite(invite) => Err(self
                 .invite(now, &invite, effects)
-                .map(|facts| self.reply_or_delegate(id, facts))
-                .transpose()?,
+                .map(|facts| self.delegate(id, facts))
+                .err()?),
             NodeLocalRequest::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
             NodeLocalRequest::Secrets(args) => self.change_secrets(now, &args, effects),
             NodeLocalRequest::Invitations => Ok(self.open_invitations(now)),
             NodeLocalRequest::AccessCheck(inquiry) => self.answer_access_check(&inquiry),
             NodeLocalRequest::Backup(args) => {
-                Ok(self.reply_or_delegate(id, ReplyFacts::BackupAllowed(args))?)
+                self.delegate(id, ReplyFacts::BackupAllowed(args));
+                return None;
             }
             NodeLocalRequest::BackupDone => self.check_joined().map(|()| self.record_backup(now)),
             NodeLocalRequest::Live => Ok(self.live(now)),

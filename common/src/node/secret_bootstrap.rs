@@ -1,27 +1,17 @@
 //! A node's uses of a cluster secret: it creates a cluster, registers the secret there, and lets a
 //! reinstalled machine take the name of a member that stays absent.
 
-use std::time::Duration;
-
 use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
 use distdb_protocol::invitation::{Invitation, Ticket, Verifier};
 use distdb_protocol::time::Time;
 use distdb_store::kv::command::Command;
 
-use crate::cluster::forming::{SECRETS_VERSION, Step};
+use crate::cluster::forming::Step;
 use crate::cluster::joining::Refusal;
 use crate::node::Node;
 use crate::step::Effects;
 
 impl Node {
-    /// Sets how long a member must be absent before a node with the cluster secret may take its
-    /// name (`--replace-after`).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn replacing_after(self, replace_after: Duration) -> Self {
-        Self { replace_after, ..self }
-    }
-
     pub(super) fn on_forming(&mut self, now: Time, step: Step, effects: &mut Effects<Self>) {
         match (step, self.cluster()) {
             (Step::Create(cluster), None) => self.create_cluster(now, cluster, effects),
@@ -45,10 +35,9 @@ impl Node {
     /// its hash. Does nothing if:
     ///
     /// - the cluster already accepts a secret, or has withdrawn this one;
-    /// - this node is not ready, or the cluster version does not support secrets.
+    /// - this node is not ready.
     fn offer_secret(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
-        let is_wanted = self.is_ready() && self.invitations().would_adopt(secret.id());
-        if !is_wanted || self.cluster_version() < SECRETS_VERSION {
+        if !self.is_ready() || !self.invitations().would_adopt(secret.id()) {
             return;
         }
         let command = Command::AdoptSecret(secret);
@@ -86,8 +75,8 @@ impl Node {
         let connected = self.membership.peers().len() + 1;
         let reason = if holder == self.config.node || self.is_connected(holder) {
             format!("a running member is already named {name}; give this node another --node")
-        } else if self.membership.absence(now, holder) < self.replace_after {
-            let after = humantime::format_duration(self.replace_after);
+        } else if self.membership.absence(now, holder) < self.config.policy.replace_after {
+            let after = humantime::format_duration(self.config.policy.replace_after);
             format!("this node replaces the member {name} once that has been absent for {after}")
         } else if self.raft_mode.is_none() && 2 * connected <= self.membership.members().len() {
             format!("the member {name} can't be replaced while no majority is connected")

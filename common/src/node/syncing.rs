@@ -44,7 +44,7 @@ const SYNC_AGE_MAX: Duration = Duration::from_secs(10);
 pub struct Submitted {
     /// The effects that the driver may carry out now, because they wait for no unsynced record.
     pub outbox: Outbox<Node>,
-    /// The requests whose replies the driver must now build; see [`Node::delegate_replies`].
+    /// The requests whose replies the driver must now build.
     pub delegated: Vec<Delegated>,
     /// The group of records that was given to the storage, if any. Once the group is synced, the
     /// driver passes it to [`Input::Durable`], and calls [`Node::submit`] again.

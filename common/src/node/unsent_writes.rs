@@ -9,7 +9,6 @@ use crate::node::Node;
 
 impl Node {
     /// Returns an upper bound on the number of causal writes that only this node has.
-    #[doc(hidden)]
     pub fn unsent_causal_writes(&self) -> u64 {
         self.causal.as_ref().map_or(0, Causal::unsent_writes)
     }
@@ -17,21 +16,18 @@ impl Node {
     /// Returns the number of writes in causal mode that only this node has, although they should
     /// have reached another member by now. A write counts once it is five seconds old, or at once
     /// while the node has no connected peer.
-    #[doc(hidden)]
     pub fn overdue_causal_writes(&self, now: Time) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.overdue_writes(now, self.config.node))
     }
 
     /// Returns an upper bound on the number of causal writes that the cluster lost by removing this
     /// node.
-    #[doc(hidden)]
     pub fn causal_writes_lost_by_removal(&self) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(|_| true))
     }
 
     /// Returns an upper bound on the number of writes in causal mode that this node made itself,
     /// and that the cluster lost by removing this node.
-    #[doc(hidden)]
     pub fn own_causal_writes_lost_by_removal(&self) -> u64 {
         let is_own = |writer| writer == self.config.node;
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(is_own))

@@ -266,8 +266,8 @@ pub(super) mod tests {
     use distdb_protocol::value::Value;
 
     use super::*;
+    use crate::cluster::membership;
     use crate::config::{Config, Keeping};
-    use crate::modes::broadcast;
     use crate::node::{Found, Identity, Record};
     use crate::step::{Answer, Effects, Input, Protocol, RequestId};
     use crate::storage::Save;
@@ -299,8 +299,9 @@ pub(super) mod tests {
             keeping: Keeping::default(),
             seed: 1,
             is_traced: false,
+            policy: Default::default(),
         };
-        let broadcast = broadcast::Record::bootstrap(NodeId(1), name(), ClusterId(1));
+        let broadcast = membership::Record::bootstrap(NodeId(1), name(), ClusterId(1));
         let identity = Some(Identity { broadcast, mode, founder: true });
         Node::recover(config, Found { identity, ..Found::default() }).expect("nothing contradicts")
     }

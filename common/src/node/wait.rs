@@ -189,20 +189,7 @@ impl Node {
         None
     }
 
-    /// Announces that the node will stop. Returns the connections of the clients that were waiting
-    /// for that announcement.
-    ///
-    /// This method exists only to keep the public API compatible. New code should pass
-    /// `Input::AnnounceStop` to the node.
-    #[doc(hidden)]
-    pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
-        let connections = self.stop_waiters();
-        self.on_announce_stop(effects);
-        connections
-    }
-
     /// Returns the connections whose clients wait for the condition `stopping`.
-    #[doc(hidden)]
     pub fn stop_waiters(&self) -> BTreeSet<u64> {
         let requests = self.waits.waiting.get(&Condition::Stopping).into_iter().flatten();
         requests.map(|request| request.connection).collect()

@@ -6,17 +6,10 @@
 //! An interrupted transfer is not resumed. A new leader or feeder (a member that relays the log to
 //! an observer) sends an unfinished entry from its start, as does the leader when it promotes an
 //! observer. A member that has just connected confirms reads only after its first batch of entries.
-//!
-//! Version 0.2.0 sends a large value in one piece. If the leader or the member behind a slow link
-//! runs that version, the value can stall the member. A former leader of that version can delay an
-//! election until its queued messages have arrived.
 
 use distdb_protocol::sizes::FRAME_BYTES_MAX;
 
 use crate::peer::frame::{self, FrameError, Kind, LENGTH_BYTES};
-
-/// The first version of the peer protocol that supports fragments.
-pub const SINCE_PROTOCOL: u32 = 2;
 
 /// Appends to `out` a fragment frame that carries `bytes`, the next part of a long frame.
 pub fn encode(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {

@@ -31,7 +31,7 @@ pub enum Kind {
     /// this one.
     ///
     /// A cluster in broadcast mode has no log to record its last backup in, so it piggybacks a
-    /// [`LastBackup`] after the clock. Release 0.2.0 ignores that part.
+    /// [`LastBackup`] after the clock.
     Clock = 4,
     /// The answer to a node's request to join: a [`crate::cluster::joining::Decision`] in JSON.
     Decision = 5,

@@ -53,20 +53,8 @@ impl<P: Protocol> Effects<P> {
         self.allowance.left
     }
 
-    /// The former name of [`Self::bytes_left`], kept for compatibility.
-    #[doc(hidden)]
-    pub fn room(&self) -> usize {
-        self.bytes_left()
-    }
-
     /// Whether a write has to wait for the next batch, because [`Self::may_add`] has refused it.
     pub fn lacks_space(&self) -> bool {
         self.allowance.lacked > 0
-    }
-
-    /// The former name of [`Self::lacks_space`], kept for compatibility.
-    #[doc(hidden)]
-    pub fn lacks_room(&self) -> bool {
-        self.lacks_space()
     }
 }

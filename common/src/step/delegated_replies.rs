@@ -32,9 +32,9 @@ pub enum ReplyFacts {
 impl ReplyFacts {
     /// Builds a placeholder reply: an invitation without a token, or a backup without data.
     ///
-    /// The full reply needs secrets or threads, which only the daemon has. The placeholder is sent
-    /// if the program that runs the node has not asked to build such replies itself.
-    pub(crate) fn into_bare_reply(self) -> Reply {
+    /// The full reply needs secrets or threads, which only the daemon has. A simulator sends the
+    /// placeholder instead.
+    pub fn into_bare_reply(self) -> Reply {
         match self {
             Self::Invited { invitation, index } => {
                 Reply::Invited(Invited { token: String::new(), invitation, index })

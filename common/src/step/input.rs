@@ -48,9 +48,8 @@ pub enum Input<M, S> {
     /// Writing a snapshot has failed for lack of disk space. `Kind` says whether it was Raft's or
     /// causal mode's.
     SnapshotLacking(Kind),
-    /// A client's connection has become writable again, so its watches can send more events. The
-    /// variant is part of the public API, so it can't get a clearer name.
-    Room { connection: u64 },
+    /// A client's connection has become writable again, so its watches can send more events.
+    Writable { connection: u64 },
     /// A reading of the wall clock, in milliseconds since the Unix epoch.
     Wall(u64),
     /// A peer's snapshot has arrived, and is on the disk.
@@ -81,37 +80,28 @@ pub enum Input<M, S> {
     Knocked(NodeId),
     /// The next step for a node that was started with a shared cluster secret: create the cluster,
     /// keep waiting, or register the secret with the cluster.
-    #[doc(hidden)]
     Forming(Step),
     /// The node will stop soon, but still serves. It notifies its peers, and answers the clients
     /// that wait for the condition `stopping`.
-    #[doc(hidden)]
     AnnounceStop,
     /// The node advertises this address from now on. Its existing links stay open.
-    #[doc(hidden)]
     OwnAddress(String),
     /// A running snapshot transfer to `to` has sent this many bytes so far.
-    #[doc(hidden)]
     SnapshotProgress { to: NodeId, bytes: u64 },
     /// An agent (a daemon that holds no keys) asks to be registered with the cluster, or to renew
     /// its registration. This input gets no reply: the daemon reads the outcome from the node's
     /// state.
-    #[doc(hidden)]
     Enrol(Box<AgentEnrolRequest>),
     /// An agent (a daemon that holds no keys) has connected to this node, or disconnected. The
     /// agent is identified by `index`, the Raft log index of its registration.
-    #[doc(hidden)]
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at this member's address, so its process is not running. It follows that any
     /// agents (daemons that hold no keys) have lost their connections to that member.
-    #[doc(hidden)]
     PortClosed(NodeId),
     /// Keep the history of changes after this revision, because a continuous backup has not fetched
     /// them yet. `None` if no such backup is connected.
-    #[doc(hidden)]
     KeepChangesAfter(Option<u64>),
     /// A peer has reported the last backup that it knows of.
-    #[doc(hidden)]
     LastBackup(LastBackup),
 }
 
@@ -134,7 +124,7 @@ impl<M, S> Input<M, S> {
             Self::SnapshotWritten(index) => Input::SnapshotWritten(index),
             Self::CausalWritten(position) => Input::CausalWritten(position),
             Self::SnapshotLacking(kind) => Input::SnapshotLacking(kind),
-            Self::Room { connection } => Input::Room { connection },
+            Self::Writable { connection } => Input::Writable { connection },
             Self::Wall(unix_ms) => Input::Wall(unix_ms),
             Self::SnapshotSent { to, index } => Input::SnapshotSent { to, index },
             Self::Newcomer(hello, ticket) => Input::Newcomer(hello, ticket),

@@ -151,7 +151,6 @@ impl Store {
     }
 
     /// The highest Lamport clock among the tombstones that this store has garbage-collected.
-    #[doc(hidden)]
     pub fn dropped_through(&self) -> u64 {
         self.dropped_through
     }
@@ -228,7 +227,6 @@ impl Store {
 
     /// Checks the size, the hashes and the index of tombstones against the entries, in one pass
     /// over the keys. The error describes the first invariant that is violated.
-    #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), &'static str> {
         let mut tombstones = OrdSet::<(u64, Key)>::new();
         let mut bytes = 0;

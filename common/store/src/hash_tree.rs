@@ -16,7 +16,7 @@ use distdb_protocol::key::Key;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::kv::bytes_shared;
+use crate::bytes_shared;
 
 /// The fan-out of the two-level Merkle tree: it has this many branches, each with this many leaves.
 /// With 256, an index on either level fits in a byte.

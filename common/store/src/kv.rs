@@ -5,7 +5,6 @@
 pub mod accounts;
 #[doc(hidden)] // Only for the daemon.
 pub mod agents;
-pub mod bytes_shared;
 pub mod command;
 pub mod history;
 pub mod journal;
@@ -15,7 +14,6 @@ mod map_diff;
 pub mod once;
 pub mod outcome;
 pub mod page;
-#[doc(hidden)]
 pub mod revision_jump;
 pub mod secrets;
 pub mod session;

@@ -14,11 +14,12 @@
 //! check: decides whether a history is linearizable, and whether its revisions fit
 //! hash_tree, history: finds the keys in which two nodes differ; what clients did
 //! key_map: the ordered map of the stores
-//! work_counter: lets tests check how costs grow
+//! bytes_shared, work_counter: serializes shared bytes; lets tests check how costs grow
 //! ```
 
 pub mod backup;
 pub mod broadcast;
+mod bytes_shared;
 pub mod causal;
 pub mod check;
 pub mod hash_tree;

@@ -69,7 +69,6 @@ pub(crate) struct AgentRegistry {
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
-    version: u32,
     /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
     /// When this node was last ready and in contact with a leader. After losing the leader, it
@@ -122,7 +121,6 @@ impl AgentRegistry {
         self.is_fresh = is_fresh;
         self.keeps_agents = keeps_agents;
         self.is_leaving = is_leaving;
-        self.version = node.cluster_version();
         self.applied_index = node.raft().map_or(0, Raft::applied_index);
         has_changed
     }
@@ -299,8 +297,7 @@ impl MemberSideAgentServer {
                 if registry.agents.replaceable(request, registry.now).is_some() {
                     self.propose(request.clone());
                 }
-                let reason = if registry.version < 4 { NOT_FINALIZED } else { NAME_TAKEN };
-                (if is_returning { NAME_LOST } else { reason }.to_owned(), false)
+                (if is_returning { NAME_LOST } else { NAME_TAKEN }.to_owned(), false)
             }
             AgentVerdict::Refused(rejection) => {
                 let unproven = claim.filter(|_| invitation.is_none());
@@ -406,9 +403,6 @@ impl MemberSideAgentServer {
         }
     }
 }
-
-const NOT_FINALIZED: &str = "another agent has this name; to replace it, run distdbctl upgrade \
-                             finalize, or get a token with --name";
 
 const TOKEN_IS_FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";

@@ -116,7 +116,7 @@ fn increase_backlog(listener: &TcpListener) {
 
 /// The first frame of an incoming connection, which determines how the connection is handled.
 enum FirstPeerFrame {
-    Node(Box<join::WireJoinRequest>),
+    Node(Box<Application>),
     Query(PeerQueryFrame),
     Agent(handshake::AgentHello),
 }
@@ -132,10 +132,7 @@ impl FirstPeerFrame {
         if frame.kind == Kind::Application {
             return frame.json().map(Self::Node);
         }
-        Ok(Self::Node(Box::new(join::WireJoinRequest {
-            hello: frame.json_of(Kind::Hello)?,
-            claim: None,
-        })))
+        Ok(Self::Node(Box::new(Application { hello: frame.json_of(Kind::Hello)?, claim: None })))
     }
 }
 
@@ -176,9 +173,8 @@ async fn receive(
         handshake_limits::wait_for_agent_slot().await?;
     }
     let shared = &host.shared;
-    let is_for_agent = |join::WireJoinRequest { hello, claim }: &join::WireJoinRequest| {
-        hello.hello.cluster.is_none()
-            && claim.iter().any(|claim| host.has_invitation(claim.invitation))
+    let is_for_agent = |Application { hello, claim }: &Application| {
+        hello.cluster.is_none() && claim.iter().any(|claim| host.has_invitation(claim.invitation))
     };
     let mut channel = TlsChannel::open(stream, shared.key().accept()?).await?;
     match channel.hear(FirstPeerFrame::read).await {
@@ -197,28 +193,27 @@ async fn receive(
 
 async fn receive_node(
     mut channel: TlsChannel,
-    join::WireJoinRequest { hello: greeting, claim }: join::WireJoinRequest,
+    Application { hello: theirs, claim }: Application,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
+    if shared.view().hello.cluster.is_none() && theirs.cluster.is_some() {
         // This node may be in the middle of joining: the member that admitted it can dial it before
         // this node has saved its membership. Wait for the join to finish, instead of refusing that
         // member.
         drop(tokio::time::timeout(JOIN_WAIT_MAX, shared.joining.lock()).await);
     }
-    let theirs = greeting.hello.clone();
     if theirs.keys.current != channel.peer {
         return channel.refuse(HelloError::Stranger).await;
     }
     if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
     }
-    if greeting.is_excluded {
+    if theirs.is_excluded {
         twin_detection::note(&theirs, shared);
         return Ok(());
     }
     if is_connected_already(&theirs, shared)
-        && let Some(twin) = twin_detection::find(&greeting, shared).await
+        && let Some(twin) = twin_detection::find(&theirs, shared).await
     {
         twin_detection::note(&theirs, shared);
         let name = theirs.name;
@@ -236,15 +231,15 @@ async fn receive_node(
         return join::receive(channel, Application { hello: theirs, claim }, &ours, shared).await;
     }
     if ours.is_unheard_of(&theirs) {
-        if greeting.is_left_behind_by(ours.generation) {
+        if theirs.is_left_behind_by(ours.generation) {
             shared.left_behind.note(member_of(&theirs));
             return channel.refuse(HelloError::Split).await;
         }
         shared.strangers.note(member_of(&theirs));
     }
-    if let Err(error) = ours.check(&greeting) {
+    if let Err(error) = ours.check(&theirs) {
         let is_removed = error == HelloError::Removed && theirs.purpose == Purpose::Messages;
-        if is_removed && !greeting.is_left_behind_by(ours.generation) {
+        if is_removed && !theirs.is_left_behind_by(ours.generation) {
             return channel.refuse_removed().await;
         }
         // Refuse the peer. Returning an error logs the refusal, so return `Ok` in one expected
@@ -252,18 +247,18 @@ async fn receive_node(
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
     }
-    channel.say(Kind::Hello, &ours.greeting()).await?;
+    channel.say(Kind::Hello, &ours.full_hello()).await?;
     if theirs.purpose == Purpose::Snapshot {
         snapshot_transfer::receive(channel, &theirs, &ours, shared)?;
     } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
-        remote_report::give(channel, &greeting, shared).await?;
+        remote_report::give(channel, &theirs, shared).await?;
     } else if ours.hello.is_dialler_to(theirs.node) {
         // Of two nodes, the one with the smaller id opens their link. That is this node, so the
         // peer has connected only to ask this node to dial it back.
         let Hello { node, incarnation, address, .. } = theirs;
         let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
     } else {
-        link::start(channel, greeting, &ours.hello, shared).await;
+        link::start(channel, theirs, shared).await;
     }
     Ok(())
 }

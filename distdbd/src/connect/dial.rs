@@ -497,11 +497,11 @@ async fn dial_member(
         return Err(HandshakeError::Fault);
     }
     let (channel, theirs) = handshake::dial(node, address, &ours).await?;
-    if shared.faults.is_cut_off(&theirs.hello.name) {
+    if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
     }
-    if ours.hello.is_dialler_to(theirs.hello.node) {
-        link::start(channel, theirs, &ours.hello, shared).await;
+    if ours.hello.is_dialler_to(theirs.node) {
+        link::start(channel, theirs, shared).await;
     }
     Ok(())
 }

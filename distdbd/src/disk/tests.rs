@@ -1,10 +1,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::thread;
 
+use common::cluster::membership;
 use common::consensus::configuration::Configuration;
 use common::consensus::log::{Entry, Payload};
 use common::consensus::record::{self, Tail};
-use common::modes::broadcast;
 use common::modes::raft::snapshot::Snapshot;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
@@ -39,7 +39,7 @@ fn open(path: &Path) -> (Storage<DataDir>, Found) {
 }
 
 fn identity() -> Record {
-    let broadcast = broadcast::Record::bootstrap(OWNER.node, name(), OWNER.cluster);
+    let broadcast = membership::Record::bootstrap(OWNER.node, name(), OWNER.cluster);
     Record::Identity(Box::new(Identity { broadcast, mode: Mode::Raft, founder: true }))
 }
 

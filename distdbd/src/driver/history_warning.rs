@@ -3,14 +3,14 @@
 //! Only the leader compacts, by its own limits. A follower's smaller `--history-size` therefore has
 //! no effect, and a machine with little memory may run out of it.
 
-use common::cluster::greeting::StorageLimits;
+use common::config::StorageLimits;
 use common::consensus::Raft;
 
 use crate::driver::Driver;
 
 impl Driver {
     /// The storage limits that the leader has announced. `None` if this node leads or has no
-    /// leader, or if the leader is older than 0.7.0.
+    /// leader.
     pub(super) fn leader_limits(&self) -> Option<StorageLimits> {
         self.peers.limits_of(self.node.raft().and_then(Raft::leader)?)
     }

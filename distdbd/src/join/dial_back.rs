@@ -7,18 +7,15 @@
 //!    │◀────────────────────── yes or no│
 //! ```
 //!
-//! A peer dials only for a member, or for an empty node that proves the cluster's secret. Versions
-//! before 0.5.0 don't dial, but answer with their status report, which is harmless.
+//! A peer dials only for a member, or for an empty node that proves the cluster's secret.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::greeting::Greeting;
-use common::cluster::hello::{HelloError, Purpose, is_address};
-use common::peer::frame::{Frame, Kind};
+use common::cluster::hello::{Hello, HelloError, Purpose, is_address};
+use common::peer::frame::Kind;
 use distdb_protocol::identity::{InvitationId, NodeId, PublicKey};
 use distdb_protocol::invitation::secret::ClusterSecret;
-use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::join::{address_check, proof};
@@ -31,7 +28,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DialBackRequest {
-    hello: Greeting,
+    hello: Hello,
     dial_back: String,
     /// Authenticates a requester that has no cluster yet: the id of its cluster secret, and a proof
     /// that it knows that secret. `None` if the requester is a member, or has no secret.
@@ -52,8 +49,8 @@ pub(crate) struct DialBackAnswer {
     pub(crate) key: PublicKey,
     /// This node's local address on the connection over which it asked the peer to dial back.
     pub(crate) source: SocketAddr,
-    /// Whether the peer could connect back to this node. `None` if it did not try. That happens if
-    /// its version is too old, or if it refused the request of a node that has no cluster yet.
+    /// Whether the peer could connect back to this node. `None` if it refused the request of a node
+    /// that has no cluster yet.
     pub(crate) is_reached: Option<bool>,
 }
 
@@ -80,20 +77,14 @@ pub(crate) async fn ask(
     let prove = |ClusterSecret(secret)| {
         (proof::verifier(&secret).id(), proof::of_newcomer(&secret, &binding))
     };
-    let mut hello = ours.greeting();
+    let mut hello = ours.full_hello();
     let secret = secret.filter(|_| is_empty).map(prove);
     hello.asks_knowledge = true;
     let request = DialBackRequest { hello, dial_back: address, secret };
     channel.say(Kind::Application, &request).await.ok()?;
-    let read = |frame: &Frame<'_>| (frame.kind == Kind::Decision).then(|| frame.json()).transpose();
-    let is_reached = match channel.hear_within(ANSWER_TIME_MAX, read).await {
-        Ok(Some(is_reached)) => Some(is_reached),
-        Ok(None) => {
-            // A peer older than 0.5.0 does not dial back, but sends its hello and then a status
-            // report. Read and discard the report, or the peer would log an error.
-            let _ = channel.hear_up_to(LINE_BYTES_MAX, |_| Ok(())).await;
-            None
-        }
+    let heard = channel.hear_within(ANSWER_TIME_MAX, |frame| frame.json_of(Kind::Decision)).await;
+    let is_reached = match heard {
+        Ok(is_reached) => Some(is_reached),
         Err(HandshakeError::RefusedBy(_)) if is_empty => None,
         Err(_) => return None,
     };
@@ -125,7 +116,7 @@ pub(crate) async fn answer(
     request: DialBackRequest,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    let theirs = &request.hello.hello;
+    let theirs = &request.hello;
     let address = &request.dial_back;
     if shared.faults.is_cut_off(&theirs.name) || shared.excluded.is_cancelled() {
         return Ok(());
@@ -157,15 +148,15 @@ fn check(
     shared: &SharedPeerState,
 ) -> Result<(), HelloError> {
     let ours = shared.view();
-    if hello.hello.keys.current != channel.peer || !is_address(dial_back) {
+    if hello.keys.current != channel.peer || !is_address(dial_back) {
         return Err(HelloError::Stranger);
     }
     let Some((id, theirs)) = secret else {
         // Without a proof of the cluster secret, allow only members. Test for membership
         // explicitly, because the general handshake check, `ours.check`, also accepts unknown nodes
         // that ask to join.
-        let is_member = ours.knows(hello.hello.node, channel.peer);
-        let is_allowed = is_member && hello.hello.purpose == Purpose::Report;
+        let is_member = ours.knows(hello.node, channel.peer);
+        let is_allowed = is_member && hello.purpose == Purpose::Report;
         return if is_allowed { ours.check(hello) } else { Err(HelloError::Stranger) };
     };
     let known = match ours.hello.cluster {

@@ -297,8 +297,7 @@ async fn answer_queued_requests(
 /// Proposes the secret from this node's `--secret-file` as the cluster's secret. Retries until the
 /// cluster has any secret, or has withdrawn this one.
 ///
-/// Retries are needed because a proposal is ignored while there is no leader, or until the cluster
-/// is upgraded to version 3.
+/// Retries are needed because a proposal is ignored while there is no leader.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());

@@ -7,7 +7,7 @@ use common::cluster::capacity::MEMBERS_MAX;
 use common::cluster::forming::{
     BootstrapContact, BootstrapIntent, ClusterFormation, DiscoveryNodeInfo, DiscoveryProbeResult,
 };
-use common::cluster::greeting::DaemonIncarnationId;
+use common::cluster::hello::DaemonIncarnationId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
 use common::peer::frame::Kind;
 use distdb_protocol::identity::{ClusterId, InvitationId};
@@ -27,9 +27,7 @@ const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
 /// seed's address could hold up the search for the cluster.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A discovery query, which asks a node for its [`DiscoveryNodeInfo`]. Versions before 0.4.0
-/// mistake it for a join request without a token, and refuse it. The reason that they give still
-/// shows whether they have a cluster.
+/// A discovery query, which asks a node for its [`DiscoveryNodeInfo`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NodeInfoRequest {
     hello: Hello,

@@ -5,8 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use common::cluster::greeting::Greeting;
-use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Refused};
+use common::cluster::hello::{HELLO_BYTES_MAX, Hello, HelloError, Refused};
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use distdb_protocol::identity::{NodeId, NodeName, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -84,7 +83,7 @@ pub(crate) enum HandshakeError {
     TooManyAgents,
 }
 
-/// The payload of a `Refused` frame. Versions before 0.4.0 ignore the field `twin`.
+/// The payload of a `Refused` frame.
 #[derive(Serialize, Deserialize)]
 struct HandshakeRefusal {
     #[serde(flatten)]
@@ -94,8 +93,7 @@ struct HandshakeRefusal {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
     /// True if the refused node was certainly removed in the ordinary way, and not dropped by
-    /// `distdbd recover`. False means that the cause is unknown. Versions before 0.7.0 never set
-    /// this field.
+    /// `distdbd recover`. False means that the cause is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rules_out_recovery: bool,
 }
@@ -121,7 +119,7 @@ pub(crate) async fn dial(
     node: NodeId,
     address: &str,
     ours: &PeerLinkClusterView,
-) -> Result<(TlsChannel, Greeting), HandshakeError> {
+) -> Result<(TlsChannel, Hello), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
         let name = ours.members.get(&node).map(|member| &member.name);
@@ -133,14 +131,14 @@ pub(crate) async fn dial(
             HandshakeError::Another
         });
     }
-    channel.say(Kind::Hello, &ours.greeting()).await?;
-    let theirs: Greeting = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
+    channel.say(Kind::Hello, &ours.full_hello()).await?;
+    let theirs: Hello = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
         Err(HandshakeError::RefusedBy(refusal)) if refusal.is_removed => {
             return Err(HandshakeError::Removed);
         }
         heard => heard?,
     };
-    if (theirs.hello.node, theirs.hello.keys.current) != (node, channel.peer) {
+    if (theirs.node, theirs.keys.current) != (node, channel.peer) {
         return Err(HandshakeError::Another);
     }
     ours.check(&theirs)?;

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::greeting::{Greeting, StorageLimits};
 use common::cluster::hello::Hello;
+use common::config::StorageLimits;
 use common::node::Message;
 use common::peer::frame;
 use distdb_protocol::identity::{NodeId, NodeName};
@@ -48,11 +48,6 @@ const LONG_BYTES: usize = 256 * 1024;
 /// The most bytes that one read takes from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The first protocol version in which a member can change its address while it stays connected. An
-/// older peer refuses any handshake with the new address while the old link is up, even one for a
-/// snapshot transfer. So when this node's address changes, it closes its links to older peers.
-const ADDRESS_CHANGE_VERSION: u32 = 4;
-
 /// The driver's end of a connection to a peer. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct PeerLink {
@@ -64,9 +59,6 @@ pub(crate) struct PeerLink {
     /// The storage limits (such as history size and quota) that the peer announced in its
     /// handshake, if any.
     pub(super) limits: Option<StorageLimits>,
-    /// Whether the peer supports incremental repair of broadcast-mode data, which transfers only
-    /// the keys that differ. The peer announces this in its handshake.
-    pub(crate) repairs_incrementally: bool,
     /// Short frames that are collected so that the next `flush` sends them in one socket write.
     /// Used only while the link's send queue is empty.
     unflushed: Vec<u8>,
@@ -180,8 +172,7 @@ impl PeerLink {
 /// Reports a new link to the driver, and starts the tasks that read and write its connection.
 pub(crate) async fn start(
     TlsChannel { stream, tls, rest, .. }: TlsChannel,
-    Greeting { hello, process, limits, repairs_incrementally, .. }: Greeting,
-    ours: &Hello,
+    hello: Hello,
     shared: &SharedPeerState,
 ) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
@@ -190,9 +181,6 @@ pub(crate) async fn start(
     let name = hello.name.clone();
     let cancelled = CancellationToken::new();
     let local_ip = stream.local_addr().ok().map(|local| local.ip().to_canonical());
-    let mut views = shared.views();
-    let address = ours.address.clone();
-    let is_tied_to_address = hello.protocol_max < ADDRESS_CHANGE_VERSION;
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
     let outgoing = Arc::new(LinkSender::new(write_half, tls.clone(), &hello, faults.clone()));
@@ -201,12 +189,11 @@ pub(crate) async fn start(
         name: name.clone(),
         serial,
         local_ip,
-        limits,
-        repairs_incrementally,
+        limits: hello.limits,
         unflushed: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),
-        twin_detector: DuplicateNodeDetector::new(process, hello.address.clone()),
+        twin_detector: DuplicateNodeDetector::new(hello.process, hello.address.clone()),
         receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };
@@ -227,10 +214,8 @@ pub(crate) async fn start(
         LinkReader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
-        let moved = async { views.wait_for(|view| view.hello.address != address).await.is_ok() };
         tokio::select! {
             () = cancelled.cancelled() => {}
-            true = moved, if is_tied_to_address => cancelled.cancel(),
             () = reader.run(rest, &inputs) => cancelled.cancel(),
         }
         let _ = inputs.send(PeerInput::Down { from, serial }).await;

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Refused};
 use common::cluster::members::{MEMBERS_MAX, Member};
 use common::cluster::survey::{Knowledge, Response, Survey};
@@ -140,18 +139,17 @@ impl MemberSurveyor {
 
     async fn identify(&self, stream: TcpStream) -> Option<InboundPeerTrust> {
         let mut channel = TlsChannel::open(stream, self.ours.key.accept().ok()?).await.ok()?;
-        let greeting: Greeting = channel.hear(|frame| frame.json_of(Kind::Hello)).await.ok()?;
-        let theirs = &greeting.hello;
+        let theirs: &Hello = &channel.hear(|frame| frame.json_of(Kind::Hello)).await.ok()?;
         if theirs.keys.current != channel.peer {
             None
         } else if self.ours.is_unheard_of(theirs) {
-            Some(if greeting.is_left_behind_by(self.ours.generation) {
+            Some(if theirs.is_left_behind_by(self.ours.generation) {
                 InboundPeerTrust::LeftBehind(member_of(theirs))
             } else {
                 InboundPeerTrust::Stranger(member_of(theirs))
             })
         } else {
-            self.ours.check(&greeting).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))
+            self.ours.check(theirs).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))
         }
     }
 }
@@ -174,10 +172,8 @@ pub(crate) async fn fetch(
     mut channel: TlsChannel,
     ours: &PeerLinkClusterView,
 ) -> Result<Option<Knowledge>, HandshakeError> {
-    let mut greeting = ours.greeting();
-    greeting.hello.purpose = Purpose::Report;
-    greeting.asks_knowledge = true;
-    channel.say(Kind::Hello, &greeting).await?;
+    let hello = Hello { purpose: Purpose::Report, asks_knowledge: true, ..ours.full_hello() };
+    channel.say(Kind::Hello, &hello).await?;
     channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
     let report = channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await?;
     Ok(Knowledge::of_report(&report))

@@ -1,7 +1,6 @@
 //! Fetches the report of another member, on a connection of its own.
 
-use common::cluster::greeting::Greeting;
-use common::cluster::hello::Purpose;
+use common::cluster::hello::{Hello, Purpose};
 use common::peer::frame::Kind;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::cluster::Report;
@@ -24,14 +23,14 @@ pub(crate) async fn fetch(
 
 pub(crate) async fn give(
     mut channel: TlsChannel,
-    theirs: &Greeting,
+    theirs: &Hello,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
     let input = if theirs.asks_knowledge {
         PeerInput::Queried(answer)
     } else {
-        PeerInput::Inspected(theirs.hello.purpose, answer)
+        PeerInput::Inspected(theirs.purpose, answer)
     };
     let _ = shared.inputs.send(input).await;
     let report = report.await.map_err(|_| HandshakeError::Ended)?;

@@ -18,7 +18,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, Purpose, Received, Relation};
 use common::peer::frame::{self, Kind};
 use common::storage::snapshot::SnapshotError;
@@ -90,7 +89,7 @@ async fn dial_and_send(
     shared: &SharedPeerState,
 ) -> Result<u64, SnapshotTransferError> {
     let ours = shared.view().with_purpose(Purpose::Snapshot);
-    let (channel, Greeting { hello: theirs, .. }) = handshake::dial(to, address, &ours).await?;
+    let (channel, theirs) = handshake::dial(to, address, &ours).await?;
     let link = SnapshotConnection::new(channel, &theirs, shared)?;
     let files = shared.files.clone();
     let cluster = ours.hello.cluster;

@@ -18,25 +18,19 @@
 //! it.
 //!
 //! A process that only restarts while its old connection lingers is never marked, because nothing
-//! echoes. The unmarked twin does not report that it has one. A clone is marked only if it and one
-//! member that rejects it run at least 0.4.0, and its twin at least 0.3.0.
+//! echoes. The unmarked twin does not report that it has one.
 //!
 //! # Invariants
 //!
 //! - A process is refused as a twin only if it ran both before and after another process
 //!   answered with the same member's key. No timeout and no comparison of clocks decides that.
-//!
-//! # Not done
-//!
-//! Version 0.3.0 echoes pulses, but neither gives nor understands the proof.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use common::cluster::greeting::{DaemonIncarnationId, Greeting};
-use common::cluster::hello::{Hello, Purpose};
+use common::cluster::hello::{DaemonIncarnationId, Hello, Purpose};
 use common::peer::frame::Kind;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -58,7 +52,7 @@ pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DuplicateNodeVerdict {
     /// The dialling process does not count as a duplicate: no other process is connected as the
-    /// same member, or the dialling one is too old to be checked (before 0.4.0).
+    /// same member.
     Alone,
     /// It is not known yet whether the dialling process is a duplicate. Another process is
     /// connected as the same member, but may have died: it has not answered a probe yet.
@@ -134,8 +128,8 @@ const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 /// Checks whether two processes run as the same member: `caller`, which has just dialled, and one
 /// that is already connected. If the connected process proves to be still running, returns its
 /// address.
-pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
-    let from = caller.hello.node;
+pub(crate) async fn find(caller: &Hello, shared: &SharedPeerState) -> Option<String> {
+    let from = caller.node;
     let process = caller.process;
     let polling = async {
         loop {
@@ -228,10 +222,8 @@ async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), Hand
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {
         return Err(HandshakeError::Another);
     }
-    let mut greeting = ours.greeting();
-    greeting.is_excluded = true;
-    greeting.asks_knowledge = true;
-    channel.say(Kind::Hello, &greeting).await?;
+    let hello = Hello { is_excluded: true, asks_knowledge: true, ..ours.full_hello() };
+    channel.say(Kind::Hello, &hello).await?;
     channel.hear(|_| Ok(())).await
 }
 

@@ -109,12 +109,12 @@ impl RecoverArgs {
         // write. Replication modes are set by Raft log entries. The snapshot reflects the whole
         // log, whereas the node may not have applied its last entries.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
-        let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
+        let mut plan = Plan::new(&own, Some(&history), &survey, &self.summaries);
         if let Some(objection @ Objection::Unresponsive(_)) = plan.objection()
             && self.is_stopped_by(objection)
         {
             give_up_frozen_members(&mut survey, &surveyor.ours.hello.address)?;
-            plan = Plan::with_history(&own, &history, &survey, &self.summaries);
+            plan = Plan::new(&own, Some(&history), &survey, &self.summaries);
         }
         if self.plan {
             self.print(&summary, &plan);

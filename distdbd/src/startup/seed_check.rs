@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use common::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN, Purpose};
-use distdb_protocol::identity::{ClusterId, Incarnation, Keys, NodeId};
+use common::cluster::hello::{Hello, Purpose};
+use distdb_protocol::identity::{ClusterId, Keys, NodeId};
 use distdb_protocol::invitation::secret::ClusterSecret;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -43,19 +43,11 @@ fn find_cluster(
     // refused.
     let key = NodeTlsIdentity::read(&NodeTlsIdentity::generate()?)?;
     let hello = Hello {
-        protocol_min: PROTOCOL_MIN,
-        protocol_max: PROTOCOL,
-        cluster: None,
-        node: NodeId(rand::random()),
-        name: args.node.clone(),
         keys: Keys::of(key.public),
-        address: args.listen.clone(),
-        incarnation: Incarnation::default(),
-        epoch: 0,
         mode: args.mode.into(),
         purpose: Purpose::Join,
         heartbeat: args.heartbeat_interval,
-        clock: 0,
+        ..Hello::new(NodeId(rand::random()), args.node.clone(), args.listen.clone())
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime")?;

@@ -264,13 +264,7 @@ impl Life {
 fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
     let kind = source.byte();
     Hello {
-        protocol_min: PROTOCOL,
-        protocol_max: PROTOCOL,
-        keys: Default::default(),
         cluster: (kind & 1 == 0).then_some(CLUSTER),
-        node: NodeId(peer),
-        name: format!("n{peer}").parse().expect("a name"),
-        address: format!("n{peer}:7101"),
         incarnation: Incarnation(u64::from(kind >> 1 & 3)),
         epoch: u64::from(kind >> 3 & 3),
         mode: [Mode::Raft, Mode::Causal, Mode::Broadcast][usize::from(kind >> 5) % 3],
@@ -278,6 +272,7 @@ fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
         // Of a liar, the last of all numbers.
         heartbeat: Duration::from_secs(u64::MAX * u64::from(kind >> 7)),
         clock: u64::MAX * u64::from(kind >> 7),
+..Hello::new(NodeId(peer), format!("n{peer}").parse().expect("a name"), format!("n{peer}:7101"))
     }
 }
 

@@ -102,13 +102,14 @@ fn config() -> Config {
         keeping: Keeping::default(),
         seed: 1,
         is_traced: false,
+        policy: Default::default(),
     }
 }
 
 /// A node that finds it on its disk.
 fn recover(found: Found) -> Option<Node> {
     let name = "n1".parse().expect("a name");
-    let broadcast = broadcast::Record::bootstrap(NodeId(1), name, ClusterId(7));
+    let broadcast = membership::Record::bootstrap(NodeId(1), name, ClusterId(7));
     let identity = Some(Identity { broadcast, mode: Mode::Raft, founder: false });
     let mut node = Node::recover(config(), Found { identity, ..found }).ok()?;
     live(&mut node, Input::Start);

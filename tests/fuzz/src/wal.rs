@@ -152,7 +152,7 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
     let files = Files::default();
     let mut history = History::default();
     let mut storage = open(&files).expect("nothing is there").0;
-    let broadcast = broadcast::Record::bootstrap(NodeId(1), name(), ClusterId(7));
+    let broadcast = membership::Record::bootstrap(NodeId(1), name(), ClusterId(7));
     let identity = Identity { broadcast, mode: Mode::Raft, founder: false };
     storage.save(&[Record::Identity(Box::new(identity))]).expect("free space");
     for _ in 0..usize::from(source.byte()) % COMMITS_MAX {
@@ -381,5 +381,6 @@ fn config() -> Config {
         keeping: Keeping::default(),
         seed: 1,
         is_traced: false,
+        policy: Default::default(),
     }
 }

@@ -92,7 +92,7 @@ impl AnsweredOnce {
             | Input::SnapshotReceived(_) => {}
             Input::Forming(_) => {}
             Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
-            Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Room { .. } => {}
+            Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Writable { .. } => {}
         }
     }
 }

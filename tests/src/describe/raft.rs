@@ -140,7 +140,7 @@ fn name(ballot: Ballot) -> &'static str {
 }
 
 fn told(append: &Append) -> String {
-    let Append { term, prev, entries, commit, round, has_room: _ } = append;
+    let Append { term, prev, entries, commit, round, has_space: _ } = append;
     let mut text = format!("Append term {}, {}", term.0, id(*prev));
     for entry in entries {
         text = format!("{text} +{}", held(entry));

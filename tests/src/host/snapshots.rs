@@ -66,7 +66,7 @@ impl Host {
             panic!("the node was read from its disk")
         };
         let NodeProcess { node, mut storage, .. } = *process;
-        let snapshot = node.into_survivor_of(survey).expect("it is a member");
+        let snapshot = node.into_survivor_at(survey, 0).expect("it is a member");
         let bytes: Vec<u8> = header.into_iter().chain(snapshot.frames().flatten()).collect();
         self.state = State::Down(std::mem::take(storage.disk_mut()));
         self.disk_mut().replace(&Kind::Raft.name(snapshot.mark()), &bytes)

@@ -342,9 +342,7 @@ impl BroadcastHarness {
     fn host(&mut self, name: &str) -> Result<&mut Host, Box<dyn Error>> {
         if !self.hosts.contains_key(name) {
             let address = format!("{name}:7101");
-            // The scripts deliver single chunks of whole copies.
-            let host =
-                Host::new(name.parse()?, address, SETUP).with_incremental_repair(|_, _| false);
+            let host = Host::new(name.parse()?, address, SETUP);
             self.hosts.insert(name.to_owned(), host);
         }
         Ok(self.hosts.get_mut(name).expect("it is there, or was just put there"))

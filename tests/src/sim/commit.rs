@@ -13,7 +13,6 @@ use distdb_store::check::Violation;
 use super::gateways;
 use super::lab::Lab;
 use super::network::Packet;
-use super::repair_cost;
 use super::world::{ScheduledEvent, World};
 
 impl World {
@@ -209,7 +208,6 @@ impl World {
         let clock = self.machines[index].host.node().map_or(0, Node::clock);
         for envelope in outbox.messages {
             self.judge_message(&envelope.message)?;
-            repair_cost::judge_recipients(self.machines[index].host.id(), &envelope)?;
             if let Some(traffic) = &mut self.traffic {
                 traffic.count(self.machines[index].host.id(), &envelope);
             }

@@ -1,7 +1,6 @@
 //! The final phase of a run in broadcast mode: faults stop, and the liveness guarantees are
 //! checked. The other modes reuse some of these steps.
 
-use common::cluster::hello::PROTOCOL;
 use common::node::{HostFacts, Node};
 use common::step::{Answer, Input, RequestId};
 use distdb_protocol::ops::admin::Sync;
@@ -33,7 +32,6 @@ impl World {
         let may_miss_writes = !self.profile.is_lossless();
         self.end_chaos()?;
         self.become_whole()?;
-        self.repeat_finalization()?;
         self.converge_unasked()?;
         if may_miss_writes {
             self.judge_repair_cost()?;
@@ -46,16 +44,6 @@ impl World {
         self.rest()?;
         self.judge_convergence()?;
         self.judge_stranger()
-    }
-
-    /// A real connection does not lose the announcement of a version, as the simulated ones may.
-    fn repeat_finalization(&mut self) -> Result<(), Violation> {
-        let mut finalized = self.our_indices();
-        let version_at =
-            |index: &usize| self.machines[*index].host.node().map(Node::cluster_version);
-        finalized.retain(|index| version_at(index) == Some(PROTOCOL));
-        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
-        self.inquire(&finalized, &Request::UpgradeFinalize, until).map(drop)
     }
 
     /// Liveness: members that all reach each other converge, drop their tombstones, and report that
@@ -79,7 +67,7 @@ impl World {
             if !health.ok {
                 return Err(violation("health returns", format!("{name}: {}", health.reason)));
             }
-            if node.cluster_version() == PROTOCOL && node.store().tombstones() > 0 {
+            if node.store().tombstones() > 0 {
                 return Err(violation("tombstones are dropped", format!("{name} has some")));
             }
         }

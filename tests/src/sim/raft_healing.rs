@@ -193,7 +193,7 @@ impl World {
         for index in self.our_indices() {
             let behind = self.machines[index].host.node().map(Node::catching_up);
             for connection in behind.into_iter().flatten() {
-                self.give(index, Input::Room { connection });
+                self.give(index, Input::Writable { connection });
             }
         }
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use common::modes::broadcast::message::Message as Broadcast;
 use common::node::Message;
 use common::step::Envelope;
 use distdb_protocol::identity::NodeId;
@@ -30,25 +29,6 @@ impl PairTraffic {
     }
 }
 
-/// Whether two simulated nodes repair incrementally. One node in eight stands in for release 0.6.0,
-/// with which a repair transfers a whole copy.
-pub(super) fn is_incremental(one: NodeId, other: NodeId) -> bool {
-    !one.0.is_multiple_of(8) && !other.0.is_multiple_of(8)
-}
-
-/// Checks that a message of an incremental repair goes only to a node that understands it.
-pub(super) fn judge_recipients(
-    from: NodeId,
-    envelope: &Envelope<Message>,
-) -> Result<(), Violation> {
-    let is_repair = matches!(envelope.message, Message::Broadcast(Broadcast::Repair(_)));
-    if is_repair && !envelope.to.as_slice().iter().all(|to| is_incremental(from, *to)) {
-        let what = format!("{from} sends {envelope:?}");
-        return Err(Violation { property: "only announced messages are sent", what });
-    }
-    Ok(())
-}
-
 impl World {
     /// Breaks one link, writes a key that the other end misses, and checks what the repair costs.
     pub(super) fn judge_repair_cost(&mut self) -> Result<(), Violation> {
@@ -61,7 +41,7 @@ impl World {
         self.converge_unasked()?;
         let PairTraffic(pairs) = self.traffic.take().expect("it was set above");
         for ((one, other), bytes) in pairs {
-            if is_incremental(one, other) && bytes > PAIR_BYTES_MAX {
+            if bytes > PAIR_BYTES_MAX {
                 let one = self.names.of(one);
                 let other = self.names.of(other);
                 let what = format!("one missed write has cost {one} and {other} {bytes} bytes");

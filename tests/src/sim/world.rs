@@ -27,7 +27,7 @@ use super::network::{Arrival, Network};
 use super::profile::Profile;
 use super::raft_clients::RaftClients;
 use super::recorder::{Recorder, Recording};
-use super::repair_cost::{self, PairTraffic};
+use super::repair_cost::PairTraffic;
 use super::size_limits;
 use super::statistics::Statistics;
 use super::watch_clients::WatchClients;
@@ -221,9 +221,7 @@ impl World {
         }
         let is_founder = index == 0 || index == self.profile.machines;
         let policy = self.profile.placement.draw_policy(&mut self.dice, is_founder);
-        let host = Host::new(name, format!("machine{index}:{PORT}"), setup)
-            .with_policy(policy)
-            .with_incremental_repair(repair_cost::is_incremental);
+        let host = Host::new(name, format!("machine{index}:{PORT}"), setup).with_policy(policy);
         let mut machine = Machine::new(host, self.draw_clock());
         if self.lab == Lab::Broadcast {
             machine.host.set_wall(RIGHT_WALL_AHEAD - machine.clock.offset);
@@ -231,12 +229,7 @@ impl World {
         if index == 0 {
             let id = NodeId(self.dice.draw());
             let cluster = ClusterId(self.dice.draw());
-            // The others are finalized by a client, if at all.
-            if cluster.0.is_multiple_of(4) {
-                machine.host.bootstrap(id, cluster);
-            } else {
-                machine.host.bootstrap_at_newest_version(id, cluster);
-            }
+            machine.host.bootstrap(id, cluster);
         } else {
             machine.seeds.push(self.dice.below(index));
         }

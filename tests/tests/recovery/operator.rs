@@ -177,12 +177,8 @@ impl Operator<'_> {
         self.fleet.open(machine);
         let survey = self.fleet.survey(machine, true);
         let node = self.fleet.node(machine);
-        let plan = Plan::with_history(
-            &node.knowledge(),
-            &node.configuration_history(),
-            &survey,
-            summaries,
-        );
+        let plan =
+            Plan::new(&node.knowledge(), Some(&node.configuration_history()), &survey, summaries);
         println!("on n{machine}, with {} summaries:\n{plan}", summaries.len());
         let given = summaries.iter().map(|summary| number(summary.name.as_str()));
         let given: Vec<_> = given.filter(|other| *other != machine).collect();

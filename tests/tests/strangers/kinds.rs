@@ -181,7 +181,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
                 entries,
                 commit,
                 round: 1,
-                has_room: true,
+                has_space: true,
             })
         }
         Raft::Append(_) => {
@@ -191,7 +191,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
                 round: HIGH,
                 outcome,
                 checkpoint: None,
-                room: FreeSpace::Free,
+                free_space: FreeSpace::Free,
             })
         }
         Raft::Appended(_) => Raft::TimeoutNow { term },
@@ -208,7 +208,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
                 entries,
                 commit,
                 round: 1,
-                has_room: true,
+                has_space: true,
             })
         }
         Raft::Fed(_) => Raft::Relayed(Relayed {

@@ -1,6 +1,5 @@
 //! Cluster secrets, which let any number of nodes join. A secret is generated offline, and a
-//! cluster stores it as an [`Invitation`] that never expires and has no limit on uses. Secrets need
-//! cluster version 3.
+//! cluster stores it as an [`Invitation`] that never expires and has no limit on uses.
 
 use std::fmt;
 use std::str::FromStr;

@@ -112,8 +112,7 @@ pub struct ListedAgent {
     pub seen_ms: u64,
     /// When the agent expires if it stays disconnected, in Unix milliseconds.
     pub expires_ms: u64,
-    /// Whether the agent is connected to a member. Omitted if that is unknown, because members
-    /// older than version 0.5.0 don't report their agents.
+    /// Whether the agent is connected to a member. Omitted if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connected: Option<bool>,
     /// The member that the agent is connected to.

@@ -52,10 +52,10 @@ pub enum Relation {
     /// The key's property is greater than the given value.
     #[serde(rename = ">")]
     Greater,
-    /// The key's property is at most the given value. Needs cluster version 2.
+    /// The key's property is at most the given value.
     #[serde(rename = "<=")]
     AtMost,
-    /// The key's property is at least the given value. Needs cluster version 2.
+    /// The key's property is at least the given value.
     #[serde(rename = ">=")]
     AtLeast,
 }
@@ -91,7 +91,7 @@ pub enum Target {
     /// The key's lease. `None` is less than any lease id.
     Lease(Option<LeaseId>),
     /// The key's value, compared as a number. If the value is not a number, the transaction is
-    /// refused. Needs cluster version 2.
+    /// refused.
     Number(Number),
 }
 
@@ -109,8 +109,8 @@ impl Conditions {
 }
 
 /// - `key` (string): The key to look at.
-/// - `target` (string): `value` (byte by byte), `number` (the value as a number; it needs cluster version 2), `version`, `create`, `mod` or `lease`.
-/// - `is` (string): `=`, `!=`, `<` or `>`; from cluster version 2 also `<=` or `>=`.
+/// - `target` (string): `value` (byte by byte), `number` (the value as a number), `version`, `create`, `mod` or `lease`.
+/// - `is` (string): `=`, `!=`, `<`, `>`, `<=` or `>=`.
 /// - `to` (bytes or number): What to compare it with. For `number`, an integer or a string such as `"9.95"`.
 impl FieldGroup for Compare {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {

@@ -226,17 +226,6 @@ impl Reply {
             _ => None,
         }
     }
-
-    /// Like [`Self::written`], but returns a mutable reference.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others answer no write")]
-    pub fn written_mut(&mut self) -> Option<&mut Written> {
-        match self {
-            Self::Put(written)
-            | Self::Delete(Delete { written, .. })
-            | Self::Count(Count { written, .. }) => Some(written),
-            _ => None,
-        }
-    }
 }
 
 /// The result of a successful write.

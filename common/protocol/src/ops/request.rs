@@ -4,7 +4,6 @@
 mod etcd_user;
 pub(super) mod feature;
 pub(super) mod need;
-mod released_names;
 pub(super) mod txn;
 
 use std::sync::Arc;
@@ -42,8 +41,6 @@ use crate::ops::range_watch::{Progress, WatchRange};
 pub use crate::ops::request::etcd_user::OfEtcdUser;
 use crate::ops::request::feature::VersionGatedFeature;
 use crate::ops::request::need::Need;
-#[doc(hidden)]
-pub use crate::ops::request::released_names::OPERATIONS;
 use crate::ops::request::txn::Txn;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::Transaction;
@@ -79,16 +76,12 @@ pub trait Operation {
 /// operation. `make manual` generates the manual's protocol page from that table and from the doc
 /// comments of the types that it names.
 ///
-/// Each row begins with `since N`, the cluster version that every request of the operation needs. N
-/// is 1 if the operation needs nothing new from other members. N is also 1 if only some arguments
-/// need a newer version; [`crate::ops::version`] lists those arguments.
-///
-/// `since N as "..."` sets what the operation is called in the error that says the cluster version
-/// is too old. The rest of the row then goes on the next line.
+/// A row begins with `since N:` if the operation needs the cluster version N, and a supported
+/// cluster may be older than that.
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
-        since $since:literal $(as $called:literal)?:
+        $(since $since:literal:)?
         $name:literal $variant:ident $(($type:ty))? -> $answer:ty: $kind:ident needs $need:ident,
     )*) => {
         /// An operation and its arguments.
@@ -174,19 +167,14 @@ macro_rules! operations {
                 }
             }
 
-            /// Returns the cluster version that this operation needs, and what to call the
-            /// operation in the error if the cluster is older. The request's arguments are ignored
-            /// here, though some need a later version.
-            pub(super) fn operation_feature(&self) -> &'static VersionGatedFeature {
+            /// Returns the cluster version that this operation needs, or `None` if every supported
+            /// cluster has the operation.
+            #[doc(hidden)]
+            pub fn feature(&self) -> Option<&'static VersionGatedFeature> {
                 match self {
-                    $(Self::$variant { .. } => {
-                        &VersionGatedFeature { version: $since, name: first!($($called,)? $name) }
-                    })*
-                    Self::FilteredWatch(_) => &VersionGatedFeature { version: 1, name: "watch" },
-                    Self::ForcedMemberRemove(_) => {
-                        &VersionGatedFeature { version: 1, name: "member_remove" }
-                    }
-                    Self::OfEtcdUser(wrapped) => wrapped.request.operation_feature(),
+                    $(Self::$variant { .. } => feature!($name $(, $since)?),)*
+                    Self::FilteredWatch(_) | Self::ForcedMemberRemove(_) => None,
+                    Self::OfEtcdUser(wrapped) => wrapped.request.feature(),
                 }
             }
 
@@ -254,10 +242,13 @@ macro_rules! arguments {
     };
 }
 
-/// Expands to the first of one or two literals.
-macro_rules! first {
-    ($first:literal $(, $second:literal)?) => {
-        $first
+/// Expands to the feature of an operation that has a `since` version, and to `None` otherwise.
+macro_rules! feature {
+    ($name:literal) => {
+        None
+    };
+    ($name:literal, $version:literal) => {
+        Some(&VersionGatedFeature { version: $version, name: $name })
     };
 }
 
@@ -282,292 +273,280 @@ operations! {
 
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
-    since 1: "put" Put(Put) -> reply::Written: Write needs Write,
+    "put" Put(Put) -> reply::Written: Write needs Write,
     /// Deletes a key, or all keys with a prefix.
     /// `{"op":"delete","key":"name"}`
-    since 1: "delete" Delete(Delete) -> reply::Delete: Write needs Write,
+    "delete" Delete(Delete) -> reply::Delete: Write needs Write,
     /// Adds to a counter.
     /// `{"op":"incr","key":"visits","delta":5}`
-    since 1: "incr" Incr(Incr) -> reply::Count: Write needs Change,
+    "incr" Incr(Incr) -> reply::Count: Write needs Change,
     /// Runs several operations atomically: `put`, `delete`, `get`, `list` and `incr`.
     /// `{"op":"txn","then":[{"op":"incr","key":"visits"}]}`
-    since 1: "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
+    "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
     /// Reads a key.
     /// `{"op":"get","key":"name"}`
-    since 1: "get" Get(Get) -> reply::Get: Read needs Read,
+    "get" Get(Get) -> reply::Get: Read needs Read,
     /// Reads a page of keys, in byte order.
     /// `{"op":"list","prefix":"config/","limit":100}`
-    since 1: "list" List(Range) -> reply::List: Read needs ReadSome,
+    "list" List(Range) -> reply::List: Read needs ReadSome,
     /// Adds an element to a set.
     /// `{"op":"add","key":"tags/web1","value":"blue"}`
-    since 1: "add" Add(Element) -> reply::Written: Write needs Write,
+    "add" Add(Element) -> reply::Written: Write needs Write,
     /// Removes an element from a set.
     /// `{"op":"remove","key":"tags/web1","value":"blue"}`
-    since 1: "remove" Remove(Element) -> reply::Delete: Write needs Write,
+    "remove" Remove(Element) -> reply::Delete: Write needs Write,
     /// Replaces the concurrent values (siblings) of a key in causal mode with one value.
     /// `{"op":"resolve","key":"presence/web1","value":"up"}`
-    since 1: "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
+    "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
     /// Removes old history.
     /// `{"op":"compact","keep_ms":600000}`
-    since 1: "compact" Compact(Compact) -> reply::Compacted: Write needs Admin,
+    "compact" Compact(Compact) -> reply::Compacted: Write needs Admin,
     /// Creates a lease.
     /// `{"op":"lease_grant","ttl_ms":600000,"lease":"2b"}`
-    since 1: "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
+    "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
     /// Revokes a lease, and deletes its keys.
     /// `{"op":"lease_revoke","lease":"2b"}`
-    since 1: "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
+    "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
     /// Renews a lease for its full TTL.
     /// `{"op":"lease_keep_alive","lease":"1a"}`
-    since 1: "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
+    "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
     /// Claims a lock, and waits until it is free.
     /// `{"op":"lock","name":"backup","lease":"1a"}`
-    since 1: "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
+    "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
     /// Campaigns in a client election, and waits until the caller has won it.
     /// `{"op":"elect","name":"primary","lease":"1a","value":"web1"}`
-    since 1: "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
+    "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
     /// Releases a lock.
     /// `{"op":"unlock","name":"backup","lease":"1a"}`
-    since 1: "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
+    "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Gives up the caller's leadership of a client election.
     /// `{"op":"resign","name":"primary","lease":"1a"}`
-    since 1: "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
+    "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Sets the mode of all keys with a prefix.
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
-    since 1: "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
+    "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster. This is refused if the member is connected and holds
     /// causal-mode writes that no other connected member has, because they could be lost. The field
     /// `force` overrides that check.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
-    since 1: "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
+    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.
     /// `{"op":"member_promote","member":"node3","dry_run":true}`
-    since 1: "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
+    "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Transfers the cluster's leadership.
     /// `{"op":"transfer_leader","member":"node2"}`
-    since 1:
     "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead needs Admin,
     /// Creates a token with which a new member can join. A repeated request creates another token.
     /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
-    since 1: "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
+    "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
     /// Revokes an invitation.
     /// `{"op":"member_withdraw","invitation":"5f0c93e1a7b2d648"}`
-    since 1: "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
+    "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
     /// Grants permissions to a user or a group.
     /// `{"op":"access_allow","who":"@ops","rights":["admin"],"yes":true}`
-    since 1: "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
+    "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
     /// Revokes permissions.
     /// `{"op":"access_remove","who":"@ops","yes":true}`
-    since 1: "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
+    "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
     /// Reports that a backup is stored, so that `health` can report its age.
     /// `{"op":"backup_done"}`
-    since 1: "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
+    "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
     /// Sets the number of voters.
     /// `{"op":"member_seats","seats":3}`
-    since 1: "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
+    "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
     /// Raises the cluster version, if all members support it. This cannot be undone.
     /// `{"op":"upgrade_finalize"}`
-    since 1: "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
+    "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
     /// Runs steps atomically: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
     /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true}]}`
-    since 1: "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
+    "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
     /// Deletes a range of keys in raft mode.
     /// `{"op":"delete_range","start":"a","end":"c","previous":true}`
-    since 2 as "deleting a range":
     "delete_range" DeleteRange(DeleteRange) -> scan::RangeDeleted: Write needs Write,
     /// Sets the URLs at which etcd clients reach this node's etcd gateway.
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
-    since 2 as "setting client URLs":
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
     /// Stores values in raft mode with one log entry, each at a revision of its own.
     /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
-    since 2: "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
+    "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
     /// Runs a transaction like `transact`, with two more kinds of checks. `fence` requires a lock's
     /// fencing token to be still valid. `counts` requires ranges to hold given numbers of keys.
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
-    since 1:
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
     /// Creates an unlogged lease: the voters keep its renewals in memory instead of in the Raft
     /// log. A restart can therefore extend the lease by one TTL. Renewals are not deduplicated, so
     /// a retry with the same `request` id renews the lease again.
     /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
-    since 3 as "an unlogged lease":
     "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
     /// Renews a lease, and makes it unlogged: its renewals are kept in memory, not in the Raft log.
     /// A later `lease_keep_alive` may make it an ordinary lease again.
     /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
-    since 3 as "an unlogged lease":
     "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
     /// Lists the cluster's secrets, or adds or removes one.
     /// `{"op":"secrets"}`
-    since 1: "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
+    "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
     /// Creates a token with which agents enrol. An agent is a node that only relays requests to
     /// members. It gets the permissions that are granted to the name in `role`. Repeating the
     /// request creates another token.
     /// `{"op":"agent_invite","role":"web","uses":10}`
-    since 3 as "an agent or its role":
     "agent_invite" AgentInvite(AgentInvite) -> trust::Invited: Write needs Admin,
     /// Revokes an agent, and ends its connections.
     /// `{"op":"agent_revoke","name":"web1"}`
-    since 3 as "an agent or its role":
     "agent_revoke" AgentRevoke(AgentRevoke) -> agents::AgentRevoked: Write needs Admin,
     /// Removes the members that are down and do not vote.
     /// `{"op":"member_prune","down_for_ms":3600000}`
-    since 3 as "pruning":
     "member_prune" MemberPrune(Prune) -> placement::Pruned: Lead needs Admin,
     /// Exchanges the roles of a voter and an observer (a non-voting member). The old voter is
     /// demoted just after the response.
     /// `{"op":"member_swap","voter":"node2","observer":"node3"}`
-    since 3 as "a swap":
     "member_swap" MemberSwap(Swap) -> cluster::MemberChanged: Lead needs Admin,
     /// Sets or reads the zone that is preferred for the leader.
     /// `{"op":"leader_zone"}`
-    since 3 as "a zone":
     "leader_zone" LeaderZone(LeaderZone) -> placement::PreferredZone: Lead needs Admin,
     /// Changes the users and roles of etcd's clients.
     /// `{"op":"etcd_auth_change","change":{"add_role":{"role":"app"}}}`
-    since 3 as "changing etcd's users and roles":
     "etcd_auth_change" EtcdAuthChange(AuthChange) -> etcd_auth::AuthChanged: Write needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
     #[serde(skip)]
-    since 1: "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
+    "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
     /// Reads the next chunk of this connection's backup.
     /// `{"op":"backup_more"}`
     #[serde(skip)]
-    since 1: "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
+    "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
     /// Lists the access rules.
     /// `{"op":"access_list"}`
     #[serde(skip)]
-    since 1: "access_list" AccessList -> access::AccessRules: Read needs Admin,
+    "access_list" AccessList -> access::AccessRules: Read needs Admin,
     /// Checks a permission of a user or group on this node.
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
-    since 1: "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
+    "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
     /// Reads the users and roles of etcd's clients, or checks a login. The field `ask` selects the
     /// query. For example, this request lists the roles:
     /// `{"op":"etcd_auth","ask":"roles"}`
     #[serde(skip)]
-    since 1: "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
+    "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
     /// Lists the open invitations to join the cluster. An invitation for agents (nodes that only
     /// relay requests to members) also shows their `role`.
     /// `{"op":"invitations"}`
     #[serde(skip)]
-    since 1: "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
+    "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
     /// Lists the agents.
     /// `{"op":"agents"}`
     #[serde(skip)]
-    since 1: "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
+    "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
     /// Rotates a member's key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
-    since 1: "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
+    "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
     /// Creates a cluster, unless this node or one of its seeds has one.
     /// `{"op":"init"}`
     #[serde(skip)]
-    since 1: "init" Init(Init) -> forming::Initialized: Own needs Admin,
+    "init" Init(Init) -> forming::Initialized: Own needs Admin,
     /// Reads and counts a range of keys in raft mode.
     /// `{"op":"scan","prefix":"n","sort":"mod","descending":true,"limit":10}`
     #[serde(skip)]
-    since 1: "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
+    "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
     /// Lists the versions of a key.
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]
-    since 1: "history" History(History) -> reply::History: Read needs Read,
+    "history" History(History) -> reply::History: Read needs Read,
     /// Lists the keys that differ between two revisions.
     /// `{"op":"diff","from":1}`
     #[serde(skip)]
-    since 1: "diff" Diff(Diff) -> reply::Diff: Read needs ReadSome,
+    "diff" Diff(Diff) -> reply::Diff: Read needs ReadSome,
     /// Reads a lease.
     /// `{"op":"lease_show","lease":"1a"}`
     #[serde(skip)]
-    since 1: "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
+    "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
     /// Lists all leases.
     /// `{"op":"lease_list"}`
     #[serde(skip)]
-    since 1: "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
+    "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
     /// Reads who holds a lock, or who leads an election.
     /// `{"op":"leader","name":"primary"}`
     #[serde(skip)]
-    since 1: "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
+    "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
     /// Lists the keys in causal mode that have concurrent values (siblings).
     /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
-    since 1: "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
+    "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
     /// Watches changes.
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
-    since 1: "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
+    "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
     /// Watches a range of keys in raft mode. Each event is a **RangeEvent**.
     /// `{"op":"watch_range","id":7,"start":"a","end":"c"}`
     #[serde(skip)]
-    since 1: "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
+    "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
     /// Reports the revision up to which this connection's watches have been sent all their events.
     /// `{"op":"progress"}`
     #[serde(skip)]
-    since 1: "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
+    "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
     /// Ends a watch or a waiting request, as if it had timed out. A write that is already in flight
     /// can't be cancelled.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
-    since 1: "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
+    "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
     /// Waits for a condition.
     /// `{"op":"wait","for":"members=3"}`
     #[serde(skip)]
-    since 1: "wait" Wait(Condition) -> reply::Waited: Own needs Read,
+    "wait" Wait(Condition) -> reply::Waited: Own needs Read,
     /// Returns the node's identity, features and limits.
     /// `{"op":"hello"}`
     #[serde(skip)]
-    since 1: "hello" Hello -> status::Hello: Own needs Nothing,
+    "hello" Hello -> status::Hello: Own needs Nothing,
     /// Returns the state of the node and its peers.
     /// `{"op":"status"}`
     #[serde(skip)]
-    since 1: "status" Status -> status::Status: Own needs Nothing,
+    "status" Status -> status::Status: Own needs Nothing,
     /// Reads the node's metrics.
     /// `{"op":"metrics"}`
     #[serde(skip)]
-    since 1: "metrics" Metrics -> metrics::Metrics: Own needs Nothing,
+    "metrics" Metrics -> metrics::Metrics: Own needs Nothing,
     /// Lists the members of the cluster.
     /// `{"op":"members"}`
     #[serde(skip)]
-    since 1: "members" Members -> urls::MemberList: Own needs Nothing,
+    "members" Members -> urls::MemberList: Own needs Nothing,
     /// Reads the mode table, which assigns a replication mode to each key prefix.
     /// `{"op":"modes"}`
     #[serde(skip)]
-    since 1: "modes" Modes -> cluster::Modes: Own needs Nothing,
+    "modes" Modes -> cluster::Modes: Own needs Nothing,
     /// Checks that the daemon responds.
     /// `{"op":"live"}`
     #[serde(skip)]
-    since 1: "live" Live -> status::Check: Own needs Nothing,
+    "live" Live -> status::Check: Own needs Nothing,
     /// Checks that the node is ready.
     /// `{"op":"ready"}`
     #[serde(skip)]
-    since 1: "ready" Ready -> status::Check: Own needs Nothing,
+    "ready" Ready -> status::Check: Own needs Nothing,
     /// Checks that the node and the cluster are healthy.
     /// `{"op":"health"}`
     #[serde(skip)]
-    since 1: "health" Health -> status::Health: Own needs Nothing,
+    "health" Health -> status::Health: Own needs Nothing,
     /// Explains why reads or writes work or fail.
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
-    since 1: "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
+    "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
     /// Repairs this node's keys in causal or broadcast mode, by merging those of every connected
     /// peer.
     /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]
-    since 1: "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
+    "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
     /// Sets, clears or lists the faults of this node's links, disk and clock.
     /// `{"op":"fault","set":"delay","peers":["node2"],"amount":50}`
     #[serde(skip)]
-    since 1: "fault" Fault(Option<Fault>) -> fault::Faults: Own needs Admin,
+    "fault" Fault(Option<Fault>) -> fault::Faults: Own needs Admin,
     /// Reads the node's recent events.
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
-    since 1: "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
+    "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
     /// Returns a node's diagnostics.
     /// `{"op":"inspect","member":"node2"}`
     #[serde(skip)]
-    since 1: "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
+    "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
 }
 
 /// A client's request with its id, timeout and other options, parsed and validated from one line.

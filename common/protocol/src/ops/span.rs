@@ -21,7 +21,7 @@ pub enum Span {
         end: Option<String>,
     },
     /// A range whose bounds are arbitrary bytes. It includes [binary keys](crate::key) as well as
-    /// text keys. Using it in a write needs cluster version 3.
+    /// text keys.
     Bytes {
         start: Vec<u8>,
         end: Option<Vec<u8>>,

@@ -119,8 +119,7 @@ pub struct Status {
     /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// How well this node keeps up with the Raft log. Absent if there is no Raft log, or the node
-    /// is older than 0.4.0.
+    /// How well this node keeps up with the Raft log. Absent if there is no Raft log.
     ///
     /// A `stalled` node may still serve its clients: the field `ready` can stay true as long as the
     /// node applies log entries.
@@ -137,7 +136,7 @@ pub struct Status {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<ZoneStatus>,
     /// How many agents (nodes that only relay requests to members) are connected, and how many are
-    /// not. Omitted if there are no agents, or if a connected member is older than 0.5.0.
+    /// not. Omitted if there are no agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agents: Option<AgentCounts>,
     /// The latest revision at which the timestamps of stored changes jump back by more than 10 s,

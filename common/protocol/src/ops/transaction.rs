@@ -1,5 +1,5 @@
 //! General transactions, which support key ranges and nesting, and return previous keys with their
-//! metadata. They need cluster version 2, unless they only read. [`super::txn`] has the simpler
+//! metadata. [`super::txn`] has the simpler
 //! transactions of version 1.
 
 mod log_encoding;
@@ -22,7 +22,7 @@ use crate::value::Value;
 /// its conditions.
 pub const STEPS_MAX: usize = 512;
 
-/// The most steps in a transaction whose steps are all plain, from cluster version 4 on. A step is
+/// The most steps in a transaction whose steps are all plain. A step is
 /// plain if it returns no keys and doesn't use `keep_value`.
 ///
 /// Such a step can't cause much work or a long reply unless the step itself is long. So this limit

@@ -149,11 +149,12 @@ impl Membership {
         self.observe(Event::Link { peer, name, incarnation: hello.incarnation });
         let link = MemberLink {
             address: hello.address.clone(),
-            version: hello.protocol_max,
+            version: hello.newest(),
             pace: self.pace_of(hello),
             same_members: false,
         };
         self.links.connect(now, peer, link);
+        self.save_old_version_as_raised();
         self.send_version(hello);
         self.merge_hello(hello.clone());
         self.send(peer, MembershipGossip::Members(self.members.clone()));
@@ -235,11 +236,6 @@ impl Membership {
     /// Returns whether `peer` is connected, and known to have the same member list as this node.
     pub(crate) fn is_settled(&self, peer: NodeId) -> bool {
         self.links.get(peer).is_some_and(|link| link.same_members)
-    }
-
-    /// Returns whether `peer` is connected, and its daemon supports the cluster version `version`.
-    pub(crate) fn knows_version(&self, peer: NodeId, version: u32) -> bool {
-        self.links.get(peer).is_some_and(|link| link.version >= version)
     }
 
     fn close_silent(&mut self, now: Time) {

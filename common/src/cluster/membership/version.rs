@@ -7,6 +7,10 @@
 //!    a member that has missed the change, or has just joined, is sent the version when it
 //!    connects, and an older daemon is refused.
 //!
+//! A stored version below [`PROTOCOL_MIN`] counts as that version, and step 3 raises the peers to
+//! it. It is saved only once the node has a link, or is the only member. So a node that its peers
+//! refuse can still go back to its former release.
+//!
 //! The version only grows, so no consensus is needed. A cluster with a Raft log stores its version
 //! in that log instead.
 
@@ -16,7 +20,7 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::time::Time;
 
-use crate::cluster::hello::{Hello, PROTOCOL};
+use crate::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN};
 use crate::cluster::membership::{Membership, MembershipGossip};
 use crate::cluster::upgrade::UpgradeReadiness;
 
@@ -24,7 +28,18 @@ impl Membership {
     /// Returns the cluster version, or `None` if the cluster has a Raft log or this node has not
     /// joined.
     pub(crate) fn version(&self) -> Option<u32> {
-        (self.cluster.is_some() && !self.config.mode.has_log()).then(|| self.members.version())
+        let is_gossiped = self.cluster.is_some() && !self.config.mode.has_log();
+        is_gossiped.then(|| self.served_version())
+    }
+
+    fn served_version(&self) -> u32 {
+        self.members.version().max(PROTOCOL_MIN)
+    }
+
+    pub(super) fn save_old_version_as_raised(&mut self) {
+        if let Some(version) = self.version() {
+            self.is_unsaved |= self.members.raise_version(version);
+        }
     }
 
     /// Returns a message for the operator on what remains to be done of an upgrade, if anything.
@@ -41,7 +56,7 @@ impl Membership {
             }
         };
         UpgradeReadiness::of(
-            self.members.version(),
+            self.served_version(),
             self.members.iter().map(|member| (&member.name, version_of(member.id))),
         )
     }
@@ -78,14 +93,14 @@ impl Membership {
     /// adopted it yet. A peer reports its current cluster version as `hello.protocol_min`.
     pub(super) fn send_version(&mut self, hello: &Hello) {
         let has_changed =
-            |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;
+            |version: &u32| hello.protocol_min < *version && *version <= hello.newest();
         if let Some(version) = self.version().filter(has_changed) {
             self.send(hello.node, MembershipGossip::Version(version));
         }
     }
 
     fn spread_version(&mut self) {
-        let version = self.members.version();
+        let version = self.served_version();
         let knowing = self.links.iter().filter(|(_, link)| link.version >= version);
         for peer in knowing.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
             self.send(peer, MembershipGossip::Version(version));

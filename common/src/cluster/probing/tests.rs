@@ -156,6 +156,7 @@ impl ProberFixture {
             keeping: Keeping::default(),
             seed: 1,
             is_traced: false,
+            policy: Default::default(),
         };
         let now = Time::default();
         let prober = Prober::new(now, &config);

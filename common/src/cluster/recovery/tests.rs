@@ -84,12 +84,11 @@ fn a_running_observer_is_the_survivor_only_with_a_newer_log() {
 #[test]
 fn a_running_member_without_an_exact_log_summary_must_be_stopped() {
     let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
-    let observer = knowledge(4, (1, 5), &[1, 2, 3], &ALL);
-    let released = Response::Knows(Box::new(Knowledge { is_estimate: true, ..observer }));
-    for response in [Response::Silent, Response::Unacquainted, released] {
+    for response in [Response::Silent, Response::Unacquainted] {
         let mut survey = Survey::new(&own);
         survey.record(member(4), response);
-        let objection = |summaries: &[_]| Plan::new(&own, &survey, summaries).objection().cloned();
+        let objection =
+            |summaries: &[_]| Plan::new(&own, None, &survey, summaries).objection().cloned();
         assert_eq!(objection(&[]), Some(Objection::Running(names(&[4]))));
         assert_eq!(objection(&["n4:1:5:7".parse().expect("a summary")]), None);
     }
@@ -109,7 +108,7 @@ fn a_stranger_holds_a_recovery_back_but_is_not_dialled() {
     let mut survey = Survey::new(&own);
     survey.set_strangers(vec![member(4)]);
     assert_eq!(survey.take_unasked(), []);
-    let plan = Plan::new(&own, &survey, &[]);
+    let plan = Plan::new(&own, None, &survey, &[]);
     assert_eq!(plan.objection(), Some(&Objection::Strangers(names(&[4]))));
 }
 
@@ -137,7 +136,8 @@ fn a_member_that_accepts_connections_but_does_not_answer_holds_a_recovery_back()
     let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
     let mut survey = Survey::new(&own);
     survey.record(member(4), Response::Unresponsive);
-    let objection = |summaries: &[_]| Plan::new(&own, &survey, summaries).objection().cloned();
+    let objection =
+        |summaries: &[_]| Plan::new(&own, None, &survey, summaries).objection().cloned();
     assert_eq!(objection(&[]), Some(Objection::Unresponsive(names(&[4]))));
     assert_eq!(objection(&["n4:1:5:7".parse().expect("a summary")]), None);
 }
@@ -158,7 +158,10 @@ fn the_survivor_of_an_earlier_recovery_is_no_part_of_a_majority() {
     let own = knowledge(4, (2, 9), &[1, 3, 4], &ALL);
     let mut survey = Survey::new(&own);
     survey.record(member(3), Response::Recovered);
-    assert_eq!(Plan::new(&own, &survey, &[]).objection(), Some(&Objection::Split(names(&[3]))));
+    assert_eq!(
+        Plan::new(&own, None, &survey, &[]).objection(),
+        Some(&Objection::Split(names(&[3])))
+    );
 }
 
 const ALL: [u64; 5] = [1, 2, 3, 4, 5];
@@ -174,7 +177,7 @@ fn plan(own: &Knowledge, running: &[Knowledge], summaries: &[&str]) -> Plan {
         }
     }
     let summaries: Vec<_> = summaries.iter().map(|text| text.parse().expect("a summary")).collect();
-    Plan::new(own, &survey, &summaries)
+    Plan::new(own, None, &survey, &summaries)
 }
 
 /// The objection on a node whose snapshot has three voters at entry 10, and whose log has
@@ -193,7 +196,7 @@ fn objection_after(changes: &[Change], node: u64, summaries: &[&str]) -> Option<
     let own =
         Knowledge { last: history.last, voters, non_voters, ..knowledge(node, (0, 0), &[], &[]) };
     let summaries: Vec<_> = summaries.iter().map(|text| text.parse().expect("a summary")).collect();
-    Plan::with_history(&own, &history, &Survey::new(&own), &summaries).objection().cloned()
+    Plan::new(&own, Some(&history), &Survey::new(&own), &summaries).objection().cloned()
 }
 
 fn add(node: u64, named: u64) -> Change {
@@ -210,7 +213,6 @@ fn knowledge(node: u64, (term, index): (u64, u64), voters: &[u64], members: &[u6
         node: NodeId(node),
         name: name(node),
         last: EntryId { term: Term(term), index: Index(index) },
-        is_estimate: false,
         leader: None,
         voters: voters.iter().map(|voter| (NodeId(*voter), name(*voter))).collect(),
         non_voters: BTreeMap::new(),

@@ -11,9 +11,6 @@
 //!
 //! The clocks are never stored: after a restart of all voters, every member gets its full time to
 //! return.
-//!
-//! Before cluster version 3, only the leader's `--seat-after` and `--forget-after` apply, and each
-//! new leader starts the clocks from zero.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

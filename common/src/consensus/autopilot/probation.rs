@@ -145,13 +145,6 @@ impl Probations {
         all.map(|(member, failures)| (member, failures.count, failures.age(now))).collect()
     }
 
-    /// Returns how often `member` has failed recently, or 0 if its probation (the waiting time
-    /// after its last failure) is over.
-    pub(in crate::consensus) fn current_count(&self, now: Time, member: NodeId) -> u32 {
-        let failures = self.remembered(now, member).filter(|_| self.is_unreliable(now, member));
-        failures.map_or(0, |failures| failures.count)
-    }
-
     /// Updates the health history of `member`, which is a connected peer or this node.
     ///
     /// - `is_fit`: the member has caught up, has disk space and is not shutting down.
@@ -310,7 +303,7 @@ mod tests {
         let mut probations = Probations::new(SECOND);
         probations.merge(at(3), MEMBER, 1, Duration::ZERO);
         probations.count(at(4), MEMBER, at(2), Duration::ZERO);
-        assert_eq!(probations.current_count(at(4), MEMBER), 1);
+        assert_eq!(probations.counts(at(4))[0].1, 1);
     }
 
     #[test]

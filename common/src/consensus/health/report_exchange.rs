@@ -4,7 +4,7 @@
 //! report of a problem is repeated, and expires at the receiver if the repetitions stop. So a lost
 //! message does no lasting harm, and a healthy cluster sends no reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use distdb_protocol::identity::NodeId;
@@ -32,9 +32,8 @@ const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct HealthReportExchange {
-    /// The connected peers that support health reports, each with the newest cluster version that
-    /// it supports.
-    peers: BTreeMap<NodeId, u32>,
+    /// The connected peers.
+    peers: BTreeSet<NodeId>,
     /// The newly connected peers that have not been sent this node's health report yet.
     new: Vec<NodeId>,
     /// The health report that this node last sent to all peers.
@@ -59,8 +58,8 @@ impl DatedReport {
 
 impl HealthReportExchange {
     /// Registers a connected peer, which counts as catching up until its first report arrives.
-    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
-        self.peers.insert(peer, version);
+    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId) {
+        self.peers.insert(peer);
         self.new.push(peer);
         let unknown = HealthReport { progress: MemberProgress::CatchingUp, ..HealthReport::SOUND };
         self.on_report(now, peer, unknown, Impairments::default());
@@ -82,17 +81,13 @@ impl HealthReportExchange {
         let dated = DatedReport { report, impairments, at: now };
         if !dated.is_bad() {
             self.received.remove(&from);
-        } else if self.peers.contains_key(&from) {
+        } else if self.peers.contains(&from) {
             self.received.insert(from, dated);
         }
     }
 
-    pub(super) fn version_of(&self, peer: NodeId) -> Option<u32> {
-        self.peers.get(&peer).copied()
-    }
-
     /// The current health report of `peer`. Defaults to "healthy" if the peer has reported no
-    /// problem, or if its release is too old to send reports.
+    /// problem.
     pub(super) fn of(&self, peer: NodeId) -> HealthReport {
         self.received.get(&peer).map_or(HealthReport::SOUND, |dated| dated.report)
     }
@@ -137,7 +132,7 @@ impl HealthReportExchange {
             return new;
         }
         self.sent = Some(DatedReport { report: own, impairments: impairments.clone(), at: now });
-        self.peers.keys().copied().collect()
+        self.peers.iter().copied().collect()
     }
 }
 

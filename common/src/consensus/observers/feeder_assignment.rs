@@ -10,12 +10,8 @@
 //! answers the leader later than usual. If it is the feeder, the observer gets another feeder at
 //! once. If it is the observer, a second copy would only compete with the first for its link.
 //!
-//! A poll is an `Append` without entries. At cluster version 1, each observer is polled at each
-//! heartbeat, since it has no other contact with the leader. From version 2 on,
-//! [`super::heartbeat_relay`] keeps that contact, and the number of polls does not depend on the
-//! number of observers.
-//!
-//! At cluster version 1, the leader feeds an observer itself if either end of the transfer is slow.
+//! A poll is an `Append` without entries. [`super::heartbeat_relay`] keeps the observers in contact
+//! with the leader, so the number of polls does not depend on the number of observers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -83,7 +79,7 @@ impl Raft {
         let roots = self.roots(now);
         let tree = tree::arrange(&roots, &self.observers(now, &roots, committed));
         let is_changed = self.assign(&tree, effects);
-        let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
+        let is_relayed = !tree.is_empty() && self.begin_relay(now, is_changed);
         let polls = self.choose_polls(is_relayed);
         if is_relayed || !polls.is_empty() {
             // The polls and the relayed heartbeat below carry the leader's heartbeat number, which
@@ -203,7 +199,6 @@ impl Raft {
     /// Sets the source of each member's entries. `tree` maps an observer to the member that relays
     /// the log to it; the leader supplies all others. Returns whether any source has changed.
     fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
-        let has_relay = self.has_relay();
         let when = self.when_term_is_durable();
         let own = self.config.node;
         let RaftRole::Leader(leader) = &mut self.role else { return false };
@@ -212,7 +207,7 @@ impl Raft {
             let feeder = tree.get(member).copied();
             if progress.set_feeder(feeder) {
                 is_changed = true;
-                if feeder.is_none() && has_relay && self.peers.contains_key(member) {
+                if feeder.is_none() && self.peers.contains_key(member) {
                     send(*member, Message::FeedFrom(own), when, effects);
                 }
             }
@@ -275,7 +270,7 @@ impl Raft {
     /// Chooses the observers that the leader asks for their match index at this heartbeat.
     /// Observers that get the log through another member report their progress only when asked.
     ///
-    /// At cluster version 1, all of them are asked. From version 2 on, the leader asks:
+    /// The leader asks:
     ///
     /// - those marked for a prompt check, for example because they were just assigned another
     ///   source;
@@ -283,7 +278,6 @@ impl Raft {
     /// - one more, in rotation, whenever a heartbeat is relayed to the observers (`is_relayed`).
     ///   That way, even up-to-date observers are checked now and then.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
-        let has_relay = self.has_relay();
         let commit = self.commit_index;
         let RaftRole::Leader(leader) = &mut self.role else { return BTreeSet::new() };
         let fed: Vec<_> = leader
@@ -291,7 +285,7 @@ impl Raft {
             .iter()
             .filter(|(_, progress)| progress.pace == ReplicationPace::Fed)
             .collect();
-        let due = fed.iter().filter(|(_, progress)| !has_relay || progress.feed.is_poll_due);
+        let due = fed.iter().filter(|(_, progress)| progress.feed.is_poll_due);
         let mut polls: BTreeSet<_> = due.map(|(id, _)| **id).collect();
         let (before, after) =
             fed.split_at(fed.partition_point(|(id, _)| Some(**id) <= leader.feeders.polled));
@@ -326,8 +320,7 @@ impl Raft {
             feed.is_poll_due = false;
             feed.round_trip.on_sent(now, round);
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
-            let beat =
-                Append { term, prev, entries: Vec::new(), commit, round, has_room: has_space };
+            let beat = Append { term, prev, entries: Vec::new(), commit, round, has_space };
             if self.config.is_traced {
                 effects.observe(trace::sent(*member, &beat));
             }

@@ -18,9 +18,9 @@
 //! straight to the leader.
 //!
 //! An observer repeats its request while entries are missing, because a message may have been lost.
-//! But the answer may also be long and still in flight. So from cluster version 2 on, a feeder
-//! sends each entry once. It answers a repeated request with an empty `Fed` whose `prev` is the
-//! last entry sent. If the observer lacks that entry, it starts again with `Sated` and `Hungry`.
+//! But the answer may also be long and still in flight. So a feeder sends each entry once. It
+//! answers a repeated request with an empty `Fed` whose `prev` is the last entry sent. If the
+//! observer lacks that entry, it starts again with `Sated` and `Hungry`.
 //!
 //! An observer that stays behind although entries arrive asks the leader for another feeder. It
 //! does so between two messages, so nothing is sent twice if its own link is the slow one.
@@ -154,21 +154,11 @@ impl Raft {
         if self.leader() != Some(from) {
             return;
         }
-        let mut feeder = Some(named).filter(|_| named != from);
-        let is_unreachable = feeder.is_some() && !self.is_connected(named);
-        if is_unreachable {
+        let feeder = Some(named).filter(|_| named != from);
+        if feeder.is_some() && !self.is_connected(named) {
             self.report_links(now, effects);
         }
-        if is_unreachable && !self.has_relay() {
-            // The leader has told this observer to get its entries from `named`, but the two are
-            // not connected. Cluster version 1 has no message to ask for a different source. So
-            // pick any connected follower instead.
-            feeder = self
-                .configuration()
-                .voters()
-                .find(|voter| *voter != from && self.is_connected(*voter));
-        }
-        if self.set_feeder(now, feeder, effects) || !self.has_relay() {
+        if self.set_feeder(now, feeder, effects) {
             self.request_entries(effects);
         } else {
             self.repeat_request(now, effects);
@@ -185,7 +175,7 @@ impl Raft {
     }
 
     fn report_links(&mut self, now: Time, effects: &mut Effects) {
-        if let Some(leader) = self.leader().filter(|leader| self.sends_reports(*leader)) {
+        if let Some(leader) = self.leader().filter(|leader| self.is_connected(*leader)) {
             self.feeding.links_reported = Some((now, false));
             self.send_if_connected(
                 leader,
@@ -208,7 +198,7 @@ impl Raft {
         if before == feeder {
             return false;
         }
-        if let Some(before) = before.filter(|_| self.has_relay()) {
+        if let Some(before) = before {
             self.send_if_connected(before, Message::Sated, SendTiming::Now, effects);
         }
         self.feeding.forget_gap();
@@ -249,11 +239,10 @@ impl Raft {
         if self.configuration().get(from).is_none() {
             return;
         }
-        let has_relay = self.has_relay();
         let is_new = !self.feeding.observers.contains_key(&from);
         let progress = self.feeding.observers.entry(from).or_default();
         let sent = progress.sent;
-        if has_relay && after < sent {
+        if after < sent {
             let prev = self.log.id_at(sent).unwrap_or(self.log.base());
             return self.send_fed(from, prev, Vec::new(), effects);
         }
@@ -294,8 +283,8 @@ impl Raft {
     fn send_fed(&self, to: NodeId, prev: EntryId, entries: Vec<Entry>, effects: &mut Effects) {
         let term = self.term;
         let commit = self.commit_index;
-        let has_room = self.leader_has_space;
-        let fed = Append { term, prev, entries, commit, round: 0, has_room };
+        let has_space = self.leader_has_space;
+        let fed = Append { term, prev, entries, commit, round: 0, has_space };
         self.send_if_connected(to, Message::Fed(fed), self.when_term_is_durable(), effects);
     }
 
@@ -332,11 +321,9 @@ impl Raft {
                 return;
             }
         }
-        // Each request gets one answer, so request more if this answer brought new entries.
-        //
-        // From cluster version 2 on, also do so if it held only duplicates. At version 1 that would
-        // loop forever, because the sender answers each extra request with more duplicates.
-        if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
+        // Each request gets one answer, so request more if this answer brought new entries, or held
+        // only duplicates.
+        if has_advanced || has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }
     }
@@ -351,7 +338,7 @@ impl Raft {
             self.feeding.owed = None;
             return false;
         }
-        let is_slow = self.has_relay() && behind >= self.leader_timeout();
+        let is_slow = behind >= self.leader_timeout();
         let Some(leader) = self.leader().filter(|leader| is_slow && self.is_connected(*leader))
         else {
             return false;
@@ -379,7 +366,7 @@ impl Raft {
             before.is_none_or(|restarted_at| now.since(restarted_at) >= self.leader_timeout());
         self.feeding.is_gap_lasting |= is_due && before.is_some();
         self.feeding.owed = None;
-        if self.has_relay() && is_due {
+        if is_due {
             self.feeding.restarted_at = Some(now);
             self.send_if_connected(feeder, Message::Sated, SendTiming::Now, effects);
             self.request_entries(effects);

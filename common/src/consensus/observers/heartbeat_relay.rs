@@ -1,4 +1,4 @@
-//! How an observer stays in contact with the leader through its feeder, from cluster version 2 on.
+//! How an observer stays in contact with the leader through its feeder.
 //!
 //! Once in each election timeout, the leader sends a heartbeat to the roots of the tree. Each
 //! member passes the heartbeat on once, when it arrives, and nobody answers. So a feeder needs no
@@ -84,18 +84,10 @@ impl Relayed {
 }
 
 impl Raft {
-    /// Whether observers get the leader's heartbeats relayed by other members, which is so from
-    /// cluster version 2 on.
-    pub(in crate::consensus) fn has_relay(&self) -> bool {
-        self.version() >= 2
-    }
-
     /// Whether this node is an observer that gets the leader's heartbeats relayed by another
     /// member.
     fn depends_on_relay(&self) -> bool {
-        self.feeder().is_some()
-            && self.has_relay()
-            && !self.configuration().is_voter(self.config.node)
+        self.feeder().is_some() && !self.configuration().is_voter(self.config.node)
     }
 
     /// How long this observer waits for another member to relay the leader's next heartbeat. This
@@ -185,8 +177,7 @@ impl Raft {
         feeder: Option<NodeId>,
         effects: &mut Effects,
     ) {
-        if self.has_relay()
-            && !self.configuration().is_voter(self.config.node)
+        if !self.configuration().is_voter(self.config.node)
             && let Some(leader) = self.relay.leader
         {
             self.relay.restart(now);

@@ -36,7 +36,7 @@ impl Raft {
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
         if self.placement.stops.on_own_stop(self.config.node) {
             for peer in self.peers() {
-                self.send_at_version_3(peer, Message::Stopping, effects);
+                self.send_now(peer, Message::Stopping, effects);
             }
             self.review_placement();
         }
@@ -59,7 +59,7 @@ impl Raft {
         for peer in self.placement.stops.unanswered() {
             if !(self.leads() && self.is_needed_for_move(now, peer)) {
                 self.placement.stops.on_answered(peer);
-                self.send_on_link(4, peer, Message::StopConfirmed, effects);
+                self.send_now(peer, Message::StopConfirmed, effects);
             }
         }
     }
@@ -76,7 +76,7 @@ impl Raft {
             && self.is_needed_for_move(now, self.config.node)
         {
             self.placement.stops.on_returned(now, leader);
-            self.send_at_version_3(leader, Message::Stopping, effects);
+            self.send_now(leader, Message::Stopping, effects);
         }
     }
 
@@ -113,15 +113,12 @@ impl Raft {
 
     /// Whether this node should delay its shutdown, because it is still needed for a change of the
     /// voters, or its peers have not confirmed the shutdown yet.
-    #[doc(hidden)]
     pub fn must_delay_stop(&self, now: Time) -> bool {
         let own = self.config.node;
-        let is_supported =
-            self.version() >= 3 && self.leader().is_none_or(|leader| self.supports(leader, 4));
-        if !self.is_stopping(own) || !is_supported {
-            return false;
-        }
-        self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
+        let reaches_leader = self.leader().is_none_or(|id| id == own || self.is_connected(id));
+        self.is_stopping(own)
+            && reaches_leader
+            && (self.awaits_confirmation(now) || self.is_needed_for_move(now, own))
     }
 
     /// Whether the voter `member` must delay its shutdown, because its vote is needed to commit a
@@ -155,7 +152,7 @@ impl Raft {
         let is_awaited = |voter| {
             let may_need_this_voter = self.leader() == Some(voter) && members.is_voter(own);
             let has_time = may_need_this_voter || stops.awaits_followers(now);
-            voter != own && self.supports(voter, 4) && has_time && !stops.is_confirmed_by(voter)
+            voter != own && self.is_connected(voter) && has_time && !stops.is_confirmed_by(voter)
         };
         can_move_vote && !members.is_permanent_observer(own) && members.voters().any(is_awaited)
     }

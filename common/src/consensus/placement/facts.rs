@@ -13,10 +13,6 @@ use crate::consensus::configuration::Configuration;
 use crate::consensus::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 
-/// A member whose version sends no health reports counts as catching up if it lacks more than this
-/// many entries.
-const UNREPORTED_LAG_MAX: u64 = 1_000;
-
 /// How long an observer gets to store a test entry when its promotion is urgent. If it takes
 /// longer, its disk counts as slow, and other observers are preferred.
 ///
@@ -92,7 +88,7 @@ impl Raft {
 
     fn seat_times(&self) -> SeatTimes {
         let usual = self.config.seating.seat_after.max(self.config.election_timeout);
-        SeatTimes { usual, short: self.placement.policy.seat_after_stop.unwrap_or(usual) }
+        SeatTimes { usual, short: self.config.policy.seat_after_stop.unwrap_or(usual) }
     }
 
     fn seat_of(&self, members: &Configuration, node: NodeId) -> Seat {
@@ -121,8 +117,6 @@ impl Raft {
             let has_had_time = now.since(leader.since) >= self.config.election_timeout;
             if has_had_time && !self.is_heard(now, node) {
                 progress = MemberProgress::Down;
-            } else if !self.sends_reports(node) && self.lag_of(node) > Some(UNREPORTED_LAG_MAX) {
-                progress = progress.max(MemberProgress::CatchingUp);
             }
         }
         match progress {
@@ -165,7 +159,7 @@ impl Raft {
     /// setting applies.
     fn grace_of_non_voter(&self, members: &Configuration, node: NodeId) -> Grace {
         let own = members.profile_of(node).forget_after_ms;
-        let limit = own.or(self.placement.policy.profile.forget_after_ms);
+        let limit = own.or(self.config.policy.profile.forget_after_ms);
         let is_over = limit.is_some_and(|ms| millis(self.down_for(node)) >= ms)
             && node != self.config.node
             && !self.is_connected(node)

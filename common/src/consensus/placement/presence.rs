@@ -110,19 +110,13 @@ impl Raft {
             Return::First | Return::Restarted => self.placement.stops.on_restart(peer),
             Return::Reconnected | Return::Excused => self.is_stopping(peer),
         };
-        // Count no failures before cluster version 3: peers don't announce a shutdown then, so it
-        // looks like a crash.
-        let may_have_failed = !has_announced && self.version() >= 3;
-        if may_have_failed && kind == Return::Restarted {
+        if !has_announced && kind == Return::Restarted {
             self.placement.probations.on_crash(peer, unlinked_at);
-        }
-        if !self.supports(peer, 5) {
-            self.placement.probations.on_uptime(now, peer, Duration::ZERO);
         }
         // Count a lost connection as a failure of the peer only if this node is a voter. The peer
         // does not need its connections to non-voters, so losing one does not make it a bad voter.
         let votes = self.configuration().is_voter(self.config.node);
-        if may_have_failed && kind == Return::Reconnected && votes {
+        if !has_announced && kind == Return::Reconnected && votes {
             self.placement.probations.count(now, peer, unlinked_at, Duration::ZERO);
             self.report_lost_link(now, peer, effects);
         }
@@ -130,7 +124,7 @@ impl Raft {
         self.send_failures(now, peer, effects);
         if self.is_stopping(self.config.node) {
             self.placement.stops.on_repeated(peer);
-            self.send_at_version_3(peer, Message::Stopping, effects);
+            self.send_now(peer, Message::Stopping, effects);
         }
     }
 
@@ -165,36 +159,16 @@ impl Raft {
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // Skip voters whose release predates cluster version 5. Such a voter counts an outage
-            // of the member `failed` by itself, when that member reconnects. It would count this
-            // message as a second outage.
-            let is_notified = if members.is_voter(peer) {
-                self.supports(peer, 5)
-            } else {
-                members.is_voter(failed)
-            };
-            if is_notified {
+            if members.is_voter(peer) || members.is_voter(failed) {
                 self.send_failures(now, peer, effects);
             }
         }
     }
 
     fn send_failures(&self, now: Time, to: NodeId, effects: &mut Effects) {
-        let probations = &self.placement.probations;
-        let counts = probations.counts(now);
-        if self.supports(to, 5) {
-            let uptime = now.since(self.placement.started_at);
-            self.send_on_link(5, to, Message::AgedFailures { uptime, counts }, effects);
-            return;
-        }
-        // A peer that supports only cluster version 4 can't tell old failures from new ones. So
-        // send it only the failure counts of members that still count as unreliable.
-        let current =
-            counts.into_iter().filter(|(member, ..)| probations.is_unreliable(now, *member));
-        let current: Vec<_> = current.map(|(member, count, _)| (member, count)).collect();
-        if !current.is_empty() {
-            self.send_on_link(4, to, Message::Failures(current), effects);
-        }
+        let counts = self.placement.probations.counts(now);
+        let uptime = now.since(self.placement.started_at);
+        self.send_now(to, Message::AgedFailures { uptime, counts }, effects);
     }
 
     pub(in crate::consensus) fn on_aged_failures(
@@ -211,26 +185,11 @@ impl Raft {
             // too.
             self.send_failures(now, from, effects);
         }
-        self.merge_failures(now, counts);
-    }
-
-    fn merge_failures(&mut self, now: Time, counts: Vec<(NodeId, u32, Duration)>) {
         for (member, count, age) in counts {
             if self.configuration().get(member).is_some() {
                 self.placement.probations.merge(now, member, count, age);
             }
         }
-    }
-
-    /// Merges a peer's counts of member failures, in the format of cluster version 4, which does
-    /// not say when they happened. A count above this node's own is taken as a failure just now.
-    pub(in crate::consensus) fn on_failures(&mut self, now: Time, counts: Vec<(NodeId, u32)>) {
-        let probations = &self.placement.probations;
-        let new = counts
-            .into_iter()
-            .filter(|(member, count)| *count > probations.current_count(now, *member));
-        let aged = new.map(|(member, count)| (member, count, Duration::ZERO)).collect();
-        self.merge_failures(now, aged);
     }
 
     /// After a leader change, passes on how long each member has been down or behind, so that these
@@ -246,7 +205,7 @@ impl Raft {
         if leader == self.config.node {
             self.placement.absences.resume(now);
         } else if !listed.is_empty() {
-            self.send_at_version_3(leader, Message::Absent(listed), effects);
+            self.send_now(leader, Message::Absent(listed), effects);
         }
         self.health.on_links_changed();
     }
@@ -297,7 +256,7 @@ impl Raft {
         let absent = absent.collect();
         if let Some(listed) = self.placement.absences.advance(now, absent) {
             for voter in self.other_voters().as_slice() {
-                self.send_at_version_3(*voter, Message::Absent(listed.clone()), effects);
+                self.send_now(*voter, Message::Absent(listed.clone()), effects);
             }
         }
     }

@@ -49,37 +49,29 @@ impl Raft {
     /// ones. Otherwise, offers to take over the leadership if this node is in the zone preferred
     /// for leaders and the current leader is not.
     pub(in crate::consensus) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
-        let is_due =
-            now >= self.placement.profiles.next_send_at && self.version() >= 3 && self.is_member();
+        let is_due = now >= self.placement.profiles.next_send_at && self.is_member();
         let Some(leader) = self.leader().filter(|_| is_due) else { return };
         self.placement.profiles.next_send_at = now + self.config.election_timeout / 2;
         let own = self.config.node;
         let members = self.configuration();
-        let profile = self.recordable(self.placement.policy.profile.clone());
+        let profile = self.config.policy.profile.clone();
         if *members.profile_of(own) != profile {
             let voting = profile.voting;
             if leader == own {
                 self.placement.profiles.unrecorded.insert(own, profile);
             } else if voting == VotingSettings::default() {
-                self.send_at_version_3(leader, Message::Profile(profile), effects);
+                self.send_now(leader, Message::Profile(profile), effects);
             } else {
                 let message = Message::VotingProfile(profile, voting);
-                self.send_on_link(4, leader, message, effects);
+                self.send_now(leader, message, effects);
             }
         } else if members.is_in_leader_zone(own)
             && !members.is_in_leader_zone(leader)
             && now >= self.placement.profiles.volunteers_from
             && self.could_take_over()
         {
-            self.send_at_version_3(leader, Message::Volunteer, effects);
+            self.send_now(leader, Message::Volunteer, effects);
         }
-    }
-
-    /// Returns a member's settings without those that the configuration can't store yet: the voting
-    /// settings need cluster version 4.
-    fn recordable(&self, profile: Profile) -> Profile {
-        let voting = if self.version() >= 4 { profile.voting } else { VotingSettings::default() };
-        Profile { voting, ..profile }
     }
 
     /// Whether this node was started with `--observer`, but the configuration does not record that
@@ -87,7 +79,7 @@ impl Raft {
     fn is_unrecorded_observer(&self) -> bool {
         let own = self.config.node;
         let members = self.configuration();
-        self.placement.policy.profile.voting.is_observer
+        self.config.policy.profile.voting.is_observer
             && !members.profile_of(own).voting.is_observer
             && !members.is_permanent_observer(own)
     }
@@ -98,23 +90,7 @@ impl Raft {
     /// A node that runs with `--observer` must not be promoted. But the leader does not know of
     /// that flag until the configuration records it.
     pub(in crate::consensus) fn avoids_promotion(&self) -> bool {
-        let members = self.configuration();
-        // Before cluster version 4 the flag can't be recorded, so the pretence could last for a
-        // whole upgrade. In that case, pretend only while the leader may be looking for a voter.
-        self.is_unrecorded_observer()
-            && !members.is_voter(self.config.node)
-            && (self.version() >= 4
-                || members.has_zones()
-                || members.voters().filter(|voter| self.is_fit(*voter)).count() < members.seats())
-    }
-
-    /// A warning if this node's `--observer` flag can't be recorded until the cluster is upgraded
-    /// to version 4.
-    pub(crate) fn observer_warning(&self) -> Option<String> {
-        let warning = "--observer needs cluster version 4; remove the flag until you have run \
-                       distdbctl upgrade finalize";
-        let waits = self.is_unrecorded_observer() && self.is_member() && self.version() < 4;
-        waits.then(|| warning.to_owned())
+        self.is_unrecorded_observer() && !self.configuration().is_voter(self.config.node)
     }
 
     pub(in crate::consensus) fn on_profile(
@@ -124,8 +100,8 @@ impl Raft {
         profile: Profile,
         effects: &mut Effects,
     ) {
-        if self.leads() && self.version() >= 3 {
-            self.placement.profiles.unrecorded.insert(from, self.recordable(profile));
+        if self.leads() {
+            self.placement.profiles.unrecorded.insert(from, profile);
             self.record_profiles(now, effects);
         }
     }

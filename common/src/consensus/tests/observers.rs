@@ -5,7 +5,7 @@ use crate::consensus::FED_MAX;
 
 #[test]
 fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
-    let mut tree = ObserverCluster::of(24, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(24, 3);
     let pairs = || (4..=24).flat_map(|a| (4..=24).map(move |b| (a, b))).filter(|(a, b)| a != b);
     for (a, b) in pairs() {
         tree.cluster.step(a, Input::PeerDown(NodeId(b)));
@@ -26,7 +26,7 @@ fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
 
 #[test]
 fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     assert_eq!(tree.all().into_iter().map(|node| tree.depth(node)).max(), Some(2));
     tree.cluster.propose(1);
     let sent = tree.run(HEARTBEAT, &[]);
@@ -41,7 +41,7 @@ fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
 #[test]
 fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_silent() {
     let counts = [5, 30].map(|members| {
-        let mut tree = ObserverCluster::of(members, 3, PROTOCOL);
+        let mut tree = ObserverCluster::of(members, 3);
         let sent = tree.run(ELECTION * 10, &[]);
         tree.assert_current(&[]);
         let from = |nodes: std::ops::Range<u64>| {
@@ -57,7 +57,7 @@ fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_si
 #[test]
 fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
     for is_follower in [false, true] {
-        let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+        let mut tree = ObserverCluster::of(30, 3);
         let hung = if is_follower { 2 } else { tree.feeder(tree.deepest()) };
         tree.cluster.propose(1);
         for _ in 0..12 {
@@ -74,7 +74,7 @@ fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
 
 #[test]
 fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     let leaf = tree.deepest();
     let feeder = tree.feeder(tree.deepest());
     tree.cluster.step(leaf, Input::PeerDown(NodeId(feeder)));
@@ -87,7 +87,7 @@ fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
 
 #[test]
 fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     let leaf = tree.deepest();
     let slow = tree.feeder(tree.deepest());
     tree.starved = Some(slow);
@@ -100,7 +100,7 @@ fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
 
 #[test]
 fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     let leaf = tree.deepest();
     let before = tree.cluster.raft(leaf).feeder_deadline();
     let raft = tree.cluster.nodes.get_mut(&leaf).expect("it runs");
@@ -113,7 +113,7 @@ fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
 
 #[test]
 fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     tree.run(ELECTION * 2, &[1]);
     let leader =
         tree.cluster.raft(2).leader().filter(|leader| *leader != NodeId(1)).expect("elected");
@@ -124,7 +124,7 @@ fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
 
 #[test]
 fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -140,7 +140,7 @@ fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
 
 #[test]
 fn an_observer_that_stays_behind_gets_another_feeder_and_each_entry_once() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     let feeder = tree.feeder(4);
     let mut sent = Vec::new();
     tree.starved = Some(4);
@@ -169,7 +169,7 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
     for (is_feeder_late, is_observer_late) in [(true, false), (false, true), (true, true)] {
         // The feeder is a follower, or an observer.
         for members in [4, 30] {
-            let mut tree = ObserverCluster::of(members, 3, PROTOCOL);
+            let mut tree = ObserverCluster::of(members, 3);
             let node = tree.deepest();
             let feeder = tree.feeder(node);
             let late = [(is_feeder_late, feeder), (is_observer_late, node)];
@@ -186,7 +186,7 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
 
 #[test]
 fn a_distant_feeder_does_not_count_as_congested() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     tree.congested = vec![2, 3];
     // The longer route becomes the usual one.
     tree.run(Duration::from_secs(1_000), &[]);
@@ -199,7 +199,7 @@ fn a_distant_feeder_does_not_count_as_congested() {
 
 #[test]
 fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     tree.congested = vec![2, 3];
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -215,7 +215,7 @@ fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
 
 #[test]
 fn an_observer_is_fed_while_its_disk_syncs() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     tree.cluster.slow_down(4);
     for _ in 0..3 {
         tree.cluster.propose(1);
@@ -227,7 +227,7 @@ fn an_observer_is_fed_while_its_disk_syncs() {
 
 #[test]
 fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -243,7 +243,7 @@ fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
 
 #[test]
 fn a_lost_entry_is_fed_again_while_bytes_of_another_mode_arrive() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     let feeder = tree.feeder(4);
     for _ in 0..2 {
         tree.starved = Some(4);
@@ -258,7 +258,7 @@ fn a_lost_entry_is_fed_again_while_bytes_of_another_mode_arrive() {
 
 #[test]
 fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -275,7 +275,7 @@ fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
 
 #[test]
 fn an_observer_that_cannot_reach_the_leader_is_fed_after_a_long_lack_of_space() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     tree.cut_off = Some(4);
     tree.cluster.step(4, Input::Disk(FreeSpace::Reserve(0)));
     tree.cluster.propose(1);
@@ -288,7 +288,7 @@ fn an_observer_that_cannot_reach_the_leader_is_fed_after_a_long_lack_of_space() 
 
 #[test]
 fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
-    let mut tree = ObserverCluster::of(6, 5, PROTOCOL);
+    let mut tree = ObserverCluster::of(6, 5);
     let feeder = tree.feeder(6);
     let hung: Vec<_> = (2..=5).filter(|node| *node != feeder).collect();
     tree.assert_current(&[]);
@@ -299,7 +299,7 @@ fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
 
 #[test]
 fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
-    let tree = ObserverCluster::of(12, 1, PROTOCOL);
+    let tree = ObserverCluster::of(12, 1);
     tree.assert_current(&[]);
     assert_eq!((2..=12).filter(|node| tree.depth(*node) == 0).count(), 2);
 }
@@ -307,7 +307,7 @@ fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
 /// The message that ends a feeding may be lost, and in an idle cluster no entry replaces it.
 #[test]
 fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
-    let mut tree = ObserverCluster::of(12, 1, PROTOCOL);
+    let mut tree = ObserverCluster::of(12, 1);
     let child = (2..=12).find(|node| tree.depth(*node) == 1).expect("a root feeds it");
     let root = tree.feeder(child);
     tree.cluster.receive(1, root, Message::FeedFrom(NodeId(child)));
@@ -319,7 +319,7 @@ fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
 
 #[test]
 fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
-    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3);
     tree.cut_off = Some(4);
     let now = tree.cluster.now;
     let leader = tree.cluster.nodes.get_mut(&1).expect("it runs");
@@ -332,7 +332,7 @@ fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
 
 #[test]
 fn a_free_seat_is_taken_without_the_leader_feeding_all() {
-    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3);
     let now = tree.cluster.now;
     let leader = tree.cluster.nodes.get_mut(&1).expect("it runs");
     let next = leader.configuration().after(&Change::Seats(4)).expect("a change");
@@ -342,19 +342,6 @@ fn a_free_seat_is_taken_without_the_leader_feeding_all() {
         assert!((2..=30).filter(|node| tree.depth(*node) == 0).count() <= FED_MAX);
     }
     assert_eq!(tree.cluster.raft(30).configuration().voters().count(), 4);
-}
-
-#[test]
-fn at_version_1_the_tree_needs_only_released_messages() {
-    let mut tree = ObserverCluster::of(30, 3, 1);
-    let hung = tree.feeder(tree.deepest());
-    tree.cluster.propose(1);
-    let sent = tree.run(ELECTION * 2, &[hung]);
-    tree.assert_current(&[hung]);
-    let is_new = |message: &Message| {
-        matches!(message, Message::Relayed(_) | Message::Sated | Message::Unfed(_))
-    };
-    assert!(!sent.iter().any(|(_, _, message)| is_new(message)));
 }
 
 /// A cluster whose first members vote. Node 1 leads.
@@ -383,7 +370,7 @@ fn entries_for(node: u64, sent: &[(u64, u64, Message)]) -> usize {
 }
 
 impl ObserverCluster {
-    fn of(members: u64, seats: u64, version: u32) -> Self {
+    fn of(members: u64, seats: u64) -> Self {
         let add = |all: Configuration, node| {
             let name = name(node);
             let add = Change::Add {
@@ -394,7 +381,7 @@ impl ObserverCluster {
             };
             all.after(&add).expect("it is new")
         };
-        let all = (seats + 1..=members).fold(voters_up_to(seats), add).with_version(version);
+        let all = (seats + 1..=members).fold(voters_up_to(seats), add);
         let all = all.with_seats(usize::try_from(seats).expect("few"));
         let mut cluster = Cluster::of(usize::try_from(members).expect("few"));
         for disk in cluster.disks.values_mut() {

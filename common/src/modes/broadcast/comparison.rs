@@ -18,30 +18,26 @@
 //! 5. **Agree.** If all members took part, and have the same hash and the same members, the lowest
 //!    of their clocks at the marks is the *agreed clock*. No member has a value that a deletion up
 //!    to that clock has replaced, and all later writes have higher clocks. An outcome follows its
-//!    sender's earlier writes and chunks, so none of these is still in flight. From cluster version
-//!    5 on, the tombstones up to the agreed clock are dropped, and comparisons leave out all
-//!    tombstones.
+//!    sender's earlier writes and chunks, so none of these is still in flight. The tombstones up to
+//!    the agreed clock are dropped. Each member does that at a different moment, so comparisons
+//!    leave out all tombstones.
 //!
 //! A round that takes too long indicates a backlog of writes, so the copies count as unverified.
 //!
 //! Every heartbeat repeats the sender's round and outcome, so a lost heartbeat only delays the
-//! round. There are no rounds while a peer of a release before 0.6.0 is connected.
+//! round.
 
 use std::collections::BTreeSet;
 
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::time::Time;
-use distdb_store::broadcast::{CopyHashes, Store, Write};
+use distdb_store::broadcast::{Store, Write};
 
 use crate::modes::broadcast::invariants::require;
 use crate::modes::broadcast::message::{ComparisonReport, RoundOutcome};
 use crate::modes::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::modes::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
 use crate::observe::BroadcastEvent;
-
-/// From this protocol version on, two peers compare their copies of the keys. Dropping tombstones
-/// needs more: the cluster version must have reached this number too.
-pub(super) const VERSION: u32 = 5;
 
 /// How many election timeouts to wait before starting a comparison only for the sake of tombstones.
 ///
@@ -77,8 +73,6 @@ pub(super) struct ComparisonRounds {
     /// The Lamport clock up to which tombstones may be dropped. A comparison of the members' keys
     /// has shown that no member still has a value that these tombstones deleted.
     agreed_clock: u64,
-    /// Whether the cluster version is at least [`VERSION`], which allows dropping tombstones.
-    pub(super) drops_tombstones: bool,
 }
 
 /// A round of comparing the members' keys, for which this node is still collecting its
@@ -139,12 +133,6 @@ impl ComparisonRounds {
         self.agreed_clock = 0;
     }
 
-    /// Whether two nodes' hashes show equal copies of the keys. If the cluster drops tombstones,
-    /// the tombstone hashes are ignored, because each member drops them at a different moment.
-    fn are_equal(&self, one: CopyHashes, other: CopyHashes) -> bool {
-        one.values == other.values && (self.drops_tombstones || one.tombstones == other.tombstones)
-    }
-
     /// Whether the peer `link` has reported that it is done with the latest round of comparing
     /// keys.
     fn is_ended_by(&self, link: &BroadcastPeer) -> bool {
@@ -160,14 +148,10 @@ impl ComparisonRounds {
 }
 
 impl BroadcastReplica {
-    pub(crate) fn set_cluster_version(&mut self, version: u32) {
-        self.rounds.drops_tombstones = version >= VERSION;
-    }
-
-    /// A hash of this node's keys, for comparing it with other nodes. It leaves out tombstones if
-    /// the cluster drops them, because each node does so at a different moment.
+    /// A hash of this node's keys, for comparing it with other nodes. It leaves out tombstones,
+    /// because each node drops them at a different moment.
     pub(crate) fn state_hash(&self) -> u64 {
-        if self.rounds.drops_tombstones { self.store.hashes().values } else { self.store.hash() }
+        self.store.hashes().values
     }
 
     pub(super) fn comparison_report(&self) -> ComparisonReport {
@@ -191,7 +175,7 @@ impl BroadcastReplica {
         self.rounds.quiet_since = now;
         let hashes = self.store.hashes();
         for link in self.links.iter_mut() {
-            let is_equal = link.ready && self.rounds.are_equal(link.report.hashes, hashes);
+            let is_equal = link.ready && link.report.hashes.values == hashes.values;
             link.agreement =
                 if is_equal { CopyAgreement::Verified } else { CopyAgreement::Unknown };
         }
@@ -209,7 +193,7 @@ impl BroadcastReplica {
         report: ComparisonReport,
         effects: &mut Effects,
     ) {
-        let is_equal = self.rounds.are_equal(report.hashes, self.store.hashes());
+        let is_equal = report.hashes.values == self.store.hashes().values;
         let link = self.links.get_mut(from).expect("only connected peers are heard");
         if report.round < link.report.round {
             return; // A later heartbeat has overtaken this report.
@@ -248,7 +232,7 @@ impl BroadcastReplica {
     pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
         if self.is_round_late(now) {
             let awaited = self.links.iter_mut().filter(|link| !self.rounds.is_ended_by(link));
-            for link in awaited.filter(|link| link.compares && link.is_verified()) {
+            for link in awaited.filter(|link| link.is_verified()) {
                 link.agreement = CopyAgreement::Unknown;
             }
         }
@@ -275,21 +259,11 @@ impl BroadcastReplica {
 
     fn are_tombstones_due(&self, now: Time) -> bool {
         let due = self.rounds.quiet_since + self.config.election_timeout * TOMBSTONE_TIMEOUTS;
-        self.rounds.drops_tombstones
-            && self.store.tombstones() > 0
-            && now >= due
-            && self.are_all_present()
+        self.store.tombstones() > 0 && now >= due && self.are_all_present()
     }
 
     fn can_compare(&self) -> bool {
-        self.ready
-            && !self.sync.is_under_way()
-            && self.peers_to_merge().next().is_none()
-            && self.do_all_peers_compare()
-    }
-
-    fn do_all_peers_compare(&self) -> bool {
-        self.links.iter().all(|(_, link)| link.compares)
+        self.ready && !self.sync.is_under_way() && self.peers_to_merge().next().is_none()
     }
 
     /// Whether all members are connected and ready, and no other node is connected.
@@ -341,7 +315,7 @@ impl BroadcastReplica {
         for link in self.links.iter_mut().filter(|link| link.evaluated_round < own.round) {
             let Some(theirs) = self.rounds.outcome_of(link) else { continue };
             link.evaluated_round = own.round;
-            if !self.rounds.are_equal(theirs.hashes, own.hashes) {
+            if theirs.hashes.values != own.hashes.values {
                 link.agreement = CopyAgreement::Differs;
             } else if !is_late {
                 link.verify();
@@ -356,13 +330,12 @@ impl BroadcastReplica {
     }
 
     /// Returns the Lamport clock up to which tombstones may be dropped, or `None` if none may be.
-    /// It is always `None` if the cluster version is too low to drop them.
     ///
     /// Each member has taken a snapshot of its keys, and reported its hash and the clock at that
     /// moment. `own` is this node's report. If all reports have the same live keys and member list,
     /// the result is their lowest clock.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
-        if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
+        if own.members != Some(self.roster.hash) {
             return None;
         }
         self.links.iter().try_fold(own.clock, |lowest, (_, link)| {
@@ -386,15 +359,14 @@ impl BroadcastReplica {
     }
 
     /// Whether no more heartbeats to the ready peer `link` are needed for comparing its keys with
-    /// this node's. That is so in three cases:
+    /// this node's. That is so in two cases:
     ///
     /// - The two copies were found equal, and the peer has finished its comparison and repairs.
-    /// - The peer's release is too old to compare keys.
     /// - This node is merging a peer's keys. That rules out a comparison, and may take minutes on a
     ///   slow link.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
-        !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()
+        self.sync.is_under_way() || has_ended && link.is_verified()
     }
 
     /// Explains to an operator why the members that serve clients may hold different broadcast
@@ -409,7 +381,7 @@ impl BroadcastReplica {
             return Some(format!("{} has yet to merge the broadcast keys of a peer", link.name));
         }
         let unverified = ready().find(|link| !link.is_verified());
-        let name = &unverified.filter(|_| self.ready && self.do_all_peers_compare())?.name;
+        let name = &unverified.filter(|_| self.ready)?.name;
         Some(format!("the broadcast keys have yet to be compared with those of {name}"))
     }
 }

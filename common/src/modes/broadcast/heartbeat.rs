@@ -27,11 +27,7 @@ impl BroadcastReplica {
         if !self.ready || self.clock == 0 {
             return effects.send_each(to, Message::Heartbeat(self.heartbeat()));
         }
-        let compares = |peer: &NodeId| self.links.get(*peer).is_some_and(|link| link.compares);
-        let (newer, older): (Vec<_>, Vec<_>) = to.iter().copied().partition(compares);
-        let report = self.comparison_report();
-        effects.send_each(&newer.into(), Message::Compare(self.heartbeat(), report));
-        effects.send_each(&older.into(), Message::Heartbeat(self.heartbeat()));
+        effects.send_each(to, Message::Compare(self.heartbeat(), self.comparison_report()));
     }
 
     fn heartbeat(&self) -> Heartbeat {
@@ -120,7 +116,6 @@ impl BroadcastReplica {
             || link.mesh != beat.mesh
             || link.doubt != beat.doubt;
         let has_other_readiness = link.ready != beat.ready;
-        let has_report = link.compares && beat.ready;
         link.subscribed_at.get_or_insert(beat.number);
         link.ready = beat.ready;
         link.digest = digest(beat);
@@ -135,7 +130,7 @@ impl BroadcastReplica {
         if has_other_readiness {
             self.restart_comparison(now);
         }
-        if has_report {
+        if beat.ready {
             self.on_comparison_report(now, from, report, effects);
         }
         // A Lamport clock of zero means that this node has seen no write, so it has no keys to

@@ -55,15 +55,13 @@ pub enum Message {
     },
     /// An operator has requested that the receiver replace the key with which it authenticates.
     RotateKey,
-    /// Announces the cluster version, in a cluster without a Raft log. Sent only to peers that know
-    /// version 2.
+    /// Announces the cluster version, in a cluster without a Raft log.
     Version(u32),
     /// A heartbeat, plus the hashes with which nodes check that they have equal keys. A node sends
-    /// it instead of `Heartbeat` once it serves clients and has seen a write, but only to peers
-    /// that know protocol version 5.
+    /// it instead of `Heartbeat` once it serves clients and has seen a write.
     Compare(Heartbeat, ComparisonReport),
     /// A message of an incremental repair, in which a node fetches only the groups of keys that
-    /// differ from a peer's. Sent only to peers that announced support for it in the handshake.
+    /// differ from a peer's.
     Repair(RepairMessage),
 }
 

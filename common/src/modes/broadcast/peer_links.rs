@@ -41,11 +41,6 @@ pub(super) struct BroadcastPeer {
     /// The heartbeat hash that the peer last sent back as an acknowledgement. While it differs from
     /// the hash of this node's current heartbeat, the peer needs another heartbeat.
     pub(super) acknowledged: u64,
-    /// Whether the peer's protocol version is new enough to compare hashes of its keys with this
-    /// node.
-    pub(super) compares: bool,
-    /// Whether the peer understands the messages of an incremental repair.
-    pub(super) repairs_incrementally: bool,
     pub(super) report: ComparisonReport,
     /// Whether the hash of the peer's keys, when the peer last reported it, differed from the hash
     /// of this node's keys.
@@ -80,8 +75,6 @@ impl BroadcastPeer {
             is_merged: false,
             digest: 0,
             acknowledged: 0,
-            compares: false,
-            repairs_incrementally: false,
             report: ComparisonReport::default(),
             had_other_hash: false,
             evaluated_round: 0,

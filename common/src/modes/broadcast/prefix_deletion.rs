@@ -13,7 +13,7 @@ use crate::modes::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
 use crate::step::{Answer, RequestId};
 
 /// The most keys that one batch of a prefix deletion examines.
-const KEYS_MAX: usize = 5_000;
+pub(super) const KEYS_MAX: usize = 5_000;
 
 /// The queue of unfinished prefix deletions. They run one after another.
 #[derive(Debug, Default)]
@@ -127,71 +127,5 @@ impl BroadcastReplica {
             let failure = Failure { applied: Some(applied), ..failure };
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use distdb_protocol::identity::{ClusterId, NodeId};
-    use distdb_protocol::modes::Mode;
-    use distdb_protocol::ops::keys::Selection;
-    use distdb_protocol::ops::request::{Call, Request};
-    use distdb_protocol::value::Value;
-
-    use super::*;
-    use crate::config::Config;
-    use crate::modes::broadcast::{Broadcast, Record};
-    use crate::step::{Input, Protocol};
-
-    fn node() -> Broadcast {
-        let name: distdb_protocol::identity::NodeName = "n1".parse().expect("a name");
-        let config = Config {
-            node: NodeId(1),
-            key: Default::default(),
-            name: name.clone(),
-            address: "n1:7101".to_owned(),
-            heartbeat_interval: std::time::Duration::from_millis(100),
-            election_timeout: std::time::Duration::from_millis(500),
-            mode: Mode::Broadcast,
-            seating: crate::config::Seating::ALL,
-            snapshot_every: 1,
-            log_kept_bytes: 0,
-            causal_log_bytes: 0,
-            keeping: Default::default(),
-            seed: 1,
-            is_traced: false,
-        };
-        Broadcast::recover(config, Some(Record::bootstrap(NodeId(1), name, ClusterId(7))))
-    }
-
-    /// A step deletes a limited number of keys, and writes that come in between stay.
-    #[test]
-    fn a_long_deletion_holds_up_nobody_and_takes_nothing_later() {
-        let mut node = node();
-        let now = Time::default();
-        let mut requests = 0;
-        let mut send = |node: &mut Broadcast, request| {
-            requests += 1;
-            let id = RequestId { connection: requests, sequence: 1 };
-            let mut effects = Effects::default();
-            node.step(now, Input::Request { id, call: Call::new(request) }, &mut effects);
-        };
-        node.step(now, Input::Start, &mut Effects::default());
-        let name = |n: usize| Key::try_from(format!("k/{n:06}").as_str()).expect("a key");
-        let put = |n: usize| Request::put(name(n), Value::default());
-        let keys = 3 * KEYS_MAX + 1;
-        for n in 0..keys {
-            send(&mut node, put(n));
-        }
-        let selection = Selection::Prefix("k/".to_owned());
-        send(&mut node, Request::delete(selection));
-        assert_eq!(node.store().range("", None).count(), keys - KEYS_MAX);
-        send(&mut node, put(keys - 1));
-        while node.deadline() == Some(now) {
-            let before = node.store().keys();
-            node.step(now, Input::Tick, &mut Effects::default());
-            assert!(before - node.store().keys() <= KEYS_MAX as u64);
-        }
-        assert_eq!(node.store().keys(), 1);
     }
 }

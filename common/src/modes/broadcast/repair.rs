@@ -136,14 +136,6 @@ impl BroadcastReplica {
         None
     }
 
-    /// Records that `peer` supports incremental repairs, which transfer only the parts of the store
-    /// that differ. This is forgotten when the peer disconnects.
-    pub(crate) fn allow_incremental_repair(&mut self, peer: NodeId) {
-        if let Some(link) = self.links.get_mut(peer) {
-            link.repairs_incrementally = true;
-        }
-    }
-
     pub(super) fn on_repair_message(
         &mut self,
         now: Time,

@@ -254,11 +254,9 @@ impl BroadcastReplica {
             self.store.clear();
         }
         self.rounds.abandon();
-        let is_incremental =
-            self.ready && self.links.get(donor).is_some_and(|link| link.repairs_incrementally);
         self.sync.session = Some(BroadcastStateTransfer {
             donor,
-            search: is_incremental.then(DifferenceSearch::new),
+            search: self.ready.then(DifferenceSearch::new),
             number: 0,
             chunk: 0,
             after: None,

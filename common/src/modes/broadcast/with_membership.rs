@@ -1,5 +1,5 @@
 //! Steps the membership and the broadcast replica together, because they share their messages:
-//! version 1 of the peer protocol has one enum and one heartbeat for both.
+//! the peer protocol has one enum and one heartbeat for both.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::step::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 
 /// A no-op message that keeps connections alive while other messages wait for a disk write. It
-/// refuses a sync session that never exists, so peers of every release ignore it.
+/// refuses a sync session that never exists, so peers ignore it.
 ///
 /// A heartbeat can't serve this purpose. It would announce writes whose messages have not been sent
 /// yet, and peers would consider them lost.
@@ -87,7 +87,7 @@ impl ReplicaWithMembership<'_> {
             | Input::SnapshotLacking(_)
             | Input::SnapshotReceived(_)
             | Input::SnapshotSent { .. }
-            | Input::Room { .. }
+            | Input::Writable { .. }
             | Input::Retire => {}
             Input::Stop => self.replica.on_stop(effects),
         }
@@ -101,9 +101,6 @@ impl ReplicaWithMembership<'_> {
     /// per disk commit. Debug builds also check the replica's invariants.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.act(effects, |membership| membership.on_flush(now));
-        if let Some(version) = self.membership.version() {
-            self.replica.set_cluster_version(version);
-        }
         if effects.saving != FlushSaveMode::Postponed
             && let Some(record) =
                 self.membership.take_record(effects.saving == FlushSaveMode::Begun)

@@ -14,7 +14,6 @@ impl Causal {
     /// # Errors
     ///
     /// The first invariant that does not hold.
-    #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), Violation> {
         self.check_cheap_invariants()?;
         of_property("causal delivery", self.check_logged_writes())?;

@@ -33,7 +33,7 @@ use distdb_store::causal::hybrid::Timestamp;
 use distdb_store::causal::write::Write;
 
 use super::*;
-use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
+use crate::cluster::hello::Hello;
 use crate::observe::{CausalDetail, CausalEvent, Event};
 use crate::step::{Answer, RequestId};
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES, Save};
@@ -127,6 +127,7 @@ impl CausalTestCluster {
             keeping: Default::default(),
             seed: self.starts,
             is_traced: true,
+            policy: Default::default(),
         };
         let disk = self.disks.entry(node).or_default().clone();
         let causal = Causal::recover(config, founds, None, disk.0).expect("records of one node");
@@ -317,19 +318,12 @@ fn name(node: u64) -> NodeName {
 
 fn hello(peer: u64) -> Hello {
     Hello {
-        protocol_min: PROTOCOL,
-        protocol_max: PROTOCOL,
-        keys: Default::default(),
         cluster: Some(ClusterId(7)),
-        node: NodeId(peer),
-        name: name(peer),
-        address: format!("n{peer}:7101"),
         incarnation: Incarnation(1),
         epoch: 1,
         mode: Mode::Causal,
-        purpose: Purpose::Messages,
         heartbeat: Duration::from_millis(100),
-        clock: 0,
+        ..Hello::new(NodeId(peer), name(peer), format!("n{peer}:7101"))
     }
 }
 

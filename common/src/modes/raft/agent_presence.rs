@@ -11,9 +11,6 @@
 //! 4. A member that is cut off may still serve its agents. So its agents are not replaced until the
 //!    member has returned, has been removed, or is known to be stopped.
 //!
-//! Members before 0.5.0 send no reports. While one runs, the counts of agents are missing, and an
-//! agent's state may be `unknown`.
-//!
 //! # Not done
 //!
 //! - Departures are not saved. After a restart, a node knows only the last renewal of an agent that
@@ -31,9 +28,6 @@ use distdb_protocol::time::{Time, millis};
 use distdb_store::kv::agents::{AgentEnrolRequest, Agents};
 
 use crate::consensus::Raft;
-
-/// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.
-const SINCE_VERSION: u32 = 4;
 
 /// The minimum time between two reports that tell the peers which agents are connected to this
 /// node. It keeps the number of reports low when many agents connect at once.
@@ -56,8 +50,8 @@ pub(super) struct AgentPresence {
     /// The number of open connections from each agent to this node, by agent id. There can be
     /// several, because an agent may reconnect before its old connection is closed.
     own: BTreeMap<u64, usize>,
-    /// The agents of each connected peer; `None` if the peer is too old to report its agents.
-    of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
+    /// The agents of each connected peer.
+    of_peers: BTreeMap<NodeId, BTreeSet<u64>>,
     /// When each agent last disconnected from any member.
     left_at: BTreeMap<u64, Time>,
     /// Maps an agent to the member that it was connected to when that member became unreachable.
@@ -77,19 +71,18 @@ impl AgentPresence {
             0 => self.on_left(now, agent),
             links => drop(self.own.insert(agent, links)),
         }
-        self.outdated = self.reporting_peers().collect();
+        self.outdated = self.peers().collect();
     }
 
-    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
+    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId) {
         self.on_peer_down(now, peer);
         self.on_peer_ended(now, peer);
-        let reports = version >= SINCE_VERSION;
-        self.of_peers.insert(peer, reports.then(BTreeSet::new));
-        self.outdated.extend((reports && !self.own.is_empty()).then_some(peer));
+        self.of_peers.insert(peer, BTreeSet::new());
+        self.outdated.extend((!self.own.is_empty()).then_some(peer));
     }
 
     pub(super) fn on_peer_down(&mut self, now: Time, peer: NodeId) {
-        for agent in self.of_peers.remove(&peer).flatten().unwrap_or_default() {
+        for agent in self.of_peers.remove(&peer).unwrap_or_default() {
             self.left_at.insert(agent, now);
             self.cut_off.insert(agent, peer);
         }
@@ -107,7 +100,7 @@ impl AgentPresence {
     }
 
     pub(super) fn on_report(&mut self, now: Time, peer: NodeId, agents: BTreeSet<u64>) {
-        if let Some(Some(known)) = self.of_peers.get_mut(&peer) {
+        if let Some(known) = self.of_peers.get_mut(&peer) {
             let left: Vec<_> = known.difference(&agents).copied().collect();
             *known = agents;
             for agent in left {
@@ -129,8 +122,8 @@ impl AgentPresence {
     /// If a report is due, returns the peers to send it to, and the agents connected to this node.
     pub(super) fn take_report(&mut self, now: Time) -> Option<(BTreeSet<NodeId>, BTreeSet<u64>)> {
         if !self.own.is_empty() && now.since(self.reported_at) >= REPEAT_PAUSE {
-            let next = self.reporting_peers().find(|peer| Some(*peer) > self.repeated_to);
-            self.repeated_to = next.or_else(|| self.reporting_peers().next());
+            let next = self.peers().find(|peer| Some(*peer) > self.repeated_to);
+            self.repeated_to = next.or_else(|| self.peers().next());
             self.outdated.extend(self.repeated_to);
         }
         self.deadline().filter(|due| *due <= now)?;
@@ -153,12 +146,8 @@ impl AgentPresence {
         self.cut_off.remove(&agent);
     }
 
-    fn is_complete(&self) -> bool {
-        self.of_peers.values().all(Option::is_some)
-    }
-
-    fn reporting_peers(&self) -> impl Iterator<Item = NodeId> {
-        self.of_peers.iter().filter(|(_, agents)| agents.is_some()).map(|(peer, _)| *peer)
+    fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.of_peers.keys().copied()
     }
 }
 
@@ -188,18 +177,18 @@ impl AgentPresenceView<'_> {
             && lost_member.is_none_or(|member| self.raft.configuration().get(*member).is_none())
             && millis(self.now.since(left_at.max(self.presence.leader_since))) >= after_ms
             && namesake.age_ms(self.stamp) >= after_ms.max(FIRST_LINK_MS_MAX);
-        (is_absent && self.raft.version() >= SINCE_VERSION).then_some(namesake.index)
+        is_absent.then_some(namesake.index)
     }
 
     /// Counts the cluster's connected and disconnected agents. Returns `None` if there are no
-    /// agents, or if a connected peer runs a release that does not report its agents.
+    /// agents.
     pub(super) fn count(&self) -> Option<AgentCounts> {
-        let reported = self.presence.of_peers.values().flatten().flatten();
+        let reported = self.presence.of_peers.values().flatten();
         let linked: BTreeSet<_> = self.presence.own.keys().chain(reported).collect();
         let (connected, away): (Vec<_>, Vec<_>) =
             self.agents.unexpired(self.stamp).partition(|agent| linked.contains(&agent.index));
         let away = away.len() + self.agents.awaited(self.stamp).count();
-        (self.presence.is_complete() && connected.len() + away > 0)
+        (connected.len() + away > 0)
             .then(|| AgentCounts::from_fields(connected.len() as u64, away as u64))
     }
 
@@ -212,7 +201,7 @@ impl AgentPresenceView<'_> {
                 listed.connected = Some(true);
                 listed.member =
                     self.raft.configuration().get(member).map(|known| known.name.clone());
-            } else if self.presence.is_complete() {
+            } else {
                 let away = self.presence.left_at.get(&agent.index).map(|at| self.now.since(*at));
                 let left_ms = away.map(|away| self.stamp.unix_ms.saturating_sub(millis(away)));
                 listed.connected = Some(false);
@@ -223,8 +212,7 @@ impl AgentPresenceView<'_> {
 
     fn member_of(&self, agent: u64) -> Option<NodeId> {
         let mut peers = self.presence.of_peers.iter();
-        let peer =
-            peers.find(|(_, agents)| agents.as_ref().is_some_and(|set| set.contains(&agent)));
+        let peer = peers.find(|(_, agents)| agents.contains(&agent));
         self.presence.own.contains_key(&agent).then_some(self.node).or(peer.map(|(peer, _)| *peer))
     }
 }

@@ -26,7 +26,6 @@ pub(super) use lock_waiters::is_granted;
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::cluster::Transferred;
@@ -43,7 +42,7 @@ use crate::consensus::ApplyStatus;
 use crate::modes::raft::clients::forwarding::ForwardedRequests;
 use crate::modes::raft::clients::lock_waiters::LockWaiters;
 use crate::modes::raft::clients::outdated_rules::{
-    check_omission, check_rules, depends_on_rules, rules_to_confirm,
+    check_rules, depends_on_rules, rules_to_confirm,
 };
 use crate::modes::raft::clients::pending::{PendingRequest, PendingRequests};
 use crate::modes::raft::clients::waiting_reads::WaitingReads;
@@ -108,8 +107,7 @@ impl ClientRequests {
     ) -> Result<bool, Failure> {
         let replica = out.replica();
         replica.check_standing()?;
-        let mut etcd_user = call.request.take_etcd_user();
-        let omits_user = etcd_user.take_if(|_| !replica.has_users(&call.request)).is_some();
+        let etcd_user = call.request.take_etcd_user();
         replica.check_version(&call.request)?;
         let timeout = call.timeout.unwrap_or(timeout::default_for(&call.request));
         let lock = lock_waiters::claim_of(&call.request);
@@ -119,7 +117,7 @@ impl ClientRequests {
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
-        let feature = call.request.newest_feature();
+        let feature = call.request.feature();
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
             RequestDispatch::of(call, etcd_user.as_ref(), &replica.state().rules);
@@ -145,7 +143,6 @@ impl ClientRequests {
         let mut pending = PendingRequest::new(name, action, form, feature, session, lock);
         pending.rules = rules;
         pending.etcd_user = etcd_user;
-        pending.omits_user = omits_user;
         self.requests.add(id, pending, replica.now() + timeout);
         if let Some(revision) = session {
             self.reads.await_revision(id, revision);
@@ -183,7 +180,7 @@ impl ClientRequests {
         };
         let feature = pending.feature.filter(|_| leader != own);
         let checked = feature.map_or(Ok(()), |needed| replica.check_leader(leader, needed));
-        if let Err(failure) = checked.and_then(|()| check_omission(pending, replica, leader)) {
+        if let Err(failure) = checked {
             self.fail_attempt(id, failure, out);
             return None;
         }
@@ -203,7 +200,7 @@ impl ClientRequests {
             self.fail_attempt(id, failure, out);
             return None;
         }
-        let rules = rules_to_confirm(pending, replica, leader);
+        let rules = rules_to_confirm(pending, replica);
         self.requests.assign(id, term);
         match task {
             LeaderRequestWork::Write(command) => {
@@ -280,14 +277,9 @@ impl ClientRequests {
         }
     }
 
-    /// Forwards a command that this node has issued itself. No client waits for the answer.
-    pub(super) fn forward_own(
-        &mut self,
-        leader: NodeId,
-        command: Bytes,
-        out: &mut RaftResponder<'_>,
-    ) {
-        self.forwarding.send(leader, Vec::new(), Ask::Propose(command), out);
+    /// Forwards a request that this node has issued itself. No client waits for the answer.
+    pub(super) fn forward_own(&mut self, leader: NodeId, ask: Ask, out: &mut RaftResponder<'_>) {
+        self.forwarding.send(leader, Vec::new(), ask, out);
     }
 
     pub(super) fn awaited_leader(&self) -> Option<NodeId> {
@@ -421,7 +413,9 @@ impl ClientRequests {
     /// entries at all, also fails the reads that wait for a lock to change hands.
     pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
-        if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
+        if let Some(leader) =
+            raft.leader().filter(|leader| raft.leads() || raft.is_connected(*leader))
+        {
             for (token, id) in self.grants.take_due(now) {
                 if let Some((name, _)) = self.requests.get(id).and_then(|claim| claim.lock.clone())
                 {
@@ -429,9 +423,9 @@ impl ClientRequests {
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // This node can't apply entries, and can't ask the leader about locks either: the
-            // leader is disconnected or runs an old release. So it would never see a grant. Fail
-            // the waiting lock requests; the clients' retries will show whether they got the lock.
+            // This node can't apply entries, and can't ask the leader about locks either. So it
+            // would never see a grant. Fail the waiting lock requests; the clients' retries will
+            // show whether they got the lock.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_attempt(id, out.replica().cannot_apply(), out);
             }

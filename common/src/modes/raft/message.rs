@@ -56,7 +56,7 @@ pub enum Message {
     JoinRefused(Box<Newcomer>, Refusal),
     /// Asks the leader whether the waiting request for the lock `name` with the fencing token
     /// `token` was granted or has ended. A node sends this when it lags, and so would learn that
-    /// late from the log. Needs cluster version 3.
+    /// late from the log.
     AskClaim { name: Key, token: u64 },
     /// The leader tells a lagging node, in answer to `AskClaim`, that the lock request with the
     /// fencing token `token` no longer waits. As of `revision`, it has either got the lock
@@ -64,19 +64,16 @@ pub enum Message {
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
     /// A leader's message to a voter about lease renewals, which bypass the Raft log. Voters keep
     /// the renewals in memory, so that the next leader can collect them. This message either
-    /// delivers renewals or collects them. Needs cluster version 3.
+    /// delivers renewals or collects them.
     LeasePoll(LeasePoll),
     /// A voter's answer to a `LeasePoll`. If the leader asked for renewal times, `ages_ms` has the
     /// time since each lease was last renewed; otherwise it is empty.
     LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
     /// Lists the agents (enrolled nodes that are not members) that are connected to the sender.
-    /// Each is identified by the index of the log entry that enrolled it. Sent to every peer that
-    /// supports cluster version 4.
-    #[doc(hidden)]
+    /// Each is identified by the index of the log entry that enrolled it.
     ConnectedAgents(BTreeSet<u64>),
     /// Asks the leader to enrol an agent under a name that another agent has. The old agent is
-    /// replaced only if it has been away for the given milliseconds. Needs cluster version 4.
-    #[doc(hidden)]
+    /// replaced only if it has been away for the given milliseconds.
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
 }
 
@@ -132,11 +129,9 @@ pub enum Ask {
     /// Execute an administrative request, such as a membership change.
     Lead(Box<Request>),
     /// Append `command` to the log, but only if the leader's access rules have the hash `rules`.
-    /// The sender authorized the write under the rules with that hash, which may be outdated. Needs
-    /// cluster version 3.
+    /// The sender authorized the write under the rules with that hash, which may be outdated.
     ProposeUnder { rules: u64, command: Bytes },
-    /// Report the read index for a linearizable read, and the remaining TTLs of these leases. Needs
-    /// cluster version 3.
+    /// Report the read index for a linearizable read, and the remaining TTLs of these leases.
     LeaseTimes(LeaseRange),
 }
 
@@ -176,11 +171,9 @@ pub enum Answered {
     /// The read index for a linearizable read, and the remaining milliseconds of each requested
     /// lease, ordered by lease id.
     LeaseTimes(Index, Vec<(LeaseId, u64)>),
-    /// The result of a `member_prune` request, which removes absent members. Needs cluster version
-    /// 3.
+    /// The result of a `member_prune` request, which removes absent members.
     Pruned(Pruned),
     /// The result of a `leader_zone` request: the zone in which the leader should preferably run.
-    /// Needs cluster version 3.
     LeaderZone(PreferredZone),
 }
 

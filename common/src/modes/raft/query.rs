@@ -69,8 +69,7 @@ impl StateQuery {
     }
 
     /// The leases whose remaining TTLs this query must fetch from the leader. Returns `None` if the
-    /// query is not about leases. Also returns `None` before cluster version 3, where renewals are
-    /// in the log, so that every node knows the TTLs.
+    /// query is not about leases.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
     pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
         let (start, count) = match self {
@@ -78,7 +77,8 @@ impl StateQuery {
             Self::Client(Request::LeaseList(list)) => (list.start, PAGE_ITEMS_MAX),
             _ => return None,
         };
-        (replica.raft().version() >= 3).then_some(LeaseRange { start, count })
+        // A leader of an old cluster version may not answer this.
+        (!replica.has_old_version()).then_some(LeaseRange { start, count })
     }
 
     /// If this is a `leader` request that must keep waiting because its lock still has the same

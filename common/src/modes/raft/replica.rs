@@ -1,6 +1,6 @@
 //! This node's copy of the replicated state, and the Raft instance whose entries it applies.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use distdb_store::kv::journal::Journal;
 use distdb_store::kv::outcome::Outcome;
 use distdb_store::kv::state::{Applied, State};
 
-use crate::cluster::greeting::StorageLimits;
-use crate::cluster::hello::PROTOCOL;
+use crate::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN};
 use crate::cluster::upgrade::UpgradeReadiness;
 use crate::config::Config;
+use crate::config::StorageLimits;
 use crate::consensus::log::Payload;
 use crate::consensus::{Machine, Raft, Standing};
 use crate::modes::raft::Effects;
@@ -53,6 +53,8 @@ pub(super) struct Replica {
     presence: AgentPresence,
     /// The newest cluster version that each connected peer supports.
     versions: BTreeMap<NodeId, u32>,
+    /// The connected peers that run release 0.7.0.
+    of_previous_release: BTreeSet<NodeId>,
     /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
@@ -105,6 +107,7 @@ impl Replica {
             renewals: LeaseRenewalTimes::default(),
             presence: AgentPresence::default(),
             versions: BTreeMap::new(),
+            of_previous_release: BTreeSet::new(),
             rules,
             jobs: BackgroundJobQueue::default(),
             applying: None,
@@ -290,13 +293,21 @@ impl Replica {
         self.clock.begin_leadership(now, self.last_log_ms());
     }
 
-    pub(super) fn on_peer_up(&mut self, peer: NodeId, version: u32) {
-        self.versions.insert(peer, version);
-        self.presence.on_peer_up(self.clock.now, peer, version);
+    pub(super) fn on_peer_up(&mut self, hello: &Hello) {
+        self.versions.insert(hello.node, hello.newest());
+        self.of_previous_release.remove(&hello.node);
+        self.of_previous_release.extend(hello.protocol_newest.is_none().then_some(hello.node));
+        self.presence.on_peer_up(self.clock.now, hello.node);
+    }
+
+    /// The leader, if it is connected and runs release 0.7.0.
+    pub(super) fn leader_of_previous_release(&self) -> Option<NodeId> {
+        self.raft.leader().filter(|leader| self.of_previous_release.contains(leader))
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.versions.remove(&peer);
+        self.of_previous_release.remove(&peer);
         self.presence.on_peer_down(self.clock.now, peer);
     }
 
@@ -612,22 +623,14 @@ impl Replica {
         self.state.bytes() - self.state.history.bytes() - passing + counted
     }
 
-    /// Checks that the cluster version supports a request. Writes are left to the leader to check,
-    /// because this node may not have heard yet that the version was raised.
+    /// Checks that the cluster version supports a request. Whether it has all that a write needs is
+    /// left to the leader, because this node may not have heard yet that the version was raised.
     pub(super) fn check_version(&self, request: &Request) -> Result<(), Failure> {
-        if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
-    }
-
-    /// Whether the etcd user's name may stay attached to `request`. Log entries can store that name
-    /// only from cluster version 3 on, so in older clusters it is removed from writes.
-    ///
-    /// The name stays if etcd authentication is enabled. It also stays on a write that itself needs
-    /// version 3, because an older cluster refuses that write anyway.
-    pub(super) fn has_users(&self, request: &Request) -> bool {
-        self.raft.version() >= 3
-            || self.state.accounts.is_enabled()
-            || request.version() >= 3
-            || !request.is_write()
+        if request.is_write() {
+            self.check_raised()
+        } else {
+            request.check_version(self.raft.version())
+        }
     }
 
     /// Checks that the leader's release supports `feature`. An older leader would append the write
@@ -645,6 +648,9 @@ impl Replica {
     /// commit after the upgrade.
     pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
         let version = self.raft.configuration().version();
+        if version < PROTOCOL_MIN {
+            return self.check_raised();
+        }
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
         let Some(request) = proposal.and_then(|read| read.command.into_request()) else {
             return Ok(());

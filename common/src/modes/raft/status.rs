@@ -10,8 +10,8 @@ use distdb_protocol::ops::status::{HistoryLimits, RaftStatus, Status};
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
 
-use crate::cluster::greeting::StorageLimits;
 use crate::cluster::hello::PROTOCOL;
+use crate::config::StorageLimits;
 use crate::consensus::message::WriteStallCause;
 use crate::consensus::{ApplyStatus, Standing};
 use crate::modes::raft::RaftMode;
@@ -178,6 +178,7 @@ impl RaftMode {
         if self.raft().applied_index() == 0 {
             return Err(format!("{name} has not received the cluster's state yet"));
         }
+        self.replica.check_raised().map_err(|failure| failure.message)?;
         Ok(format!("{leader} leads in term {}", self.raft().term()))
     }
 
@@ -201,9 +202,9 @@ impl RaftMode {
     /// error is a human-readable reason.
     pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
         let raft = self.raft();
-        // Writes are limited by the leader's quota, not by this node's. If the leader's release
-        // does not report whether its quota is used up, check this node's quota instead.
-        let reporting = raft.leader().filter(|leader| !raft.leads() && raft.sends_reports(*leader));
+        // Writes are limited by the leader's quota, not by this node's. Without a link to the
+        // leader, check this node's quota instead.
+        let reporting = raft.leader().filter(|leader| raft.is_connected(*leader));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
             Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
                 Err(format!("the quota of {}, the leader, is used up", leader.name))

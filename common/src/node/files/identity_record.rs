@@ -9,8 +9,7 @@
 //! space once.
 //!
 //! Format 4 is format 3 with the cluster version before the record. Only clusters without a log
-//! write format 4, from cluster version 2 on. This makes the release that supports only version 1
-//! refuse their files.
+//! write format 4, because the others have their version in the log.
 
 use distdb_protocol::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use serde::Serialize;
@@ -26,8 +25,8 @@ const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The space for one copy of the node's identity record, which includes the member list. A new
-/// `node` file holds two copies. This is enough for any cluster at cluster version 1, and for 256
-/// members with 100 bytes of name and address each.
+/// `node` file holds two copies. This is enough for any 128 members, and for 256 members with 100
+/// bytes of name and address each.
 const COPY_BYTES: usize = 128 * 1024;
 
 /// The space for each of the two copies of the identity record in the `node` file, once the record

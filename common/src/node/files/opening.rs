@@ -87,7 +87,6 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     ///
     /// Fails if the log can't be read.
-    #[doc(hidden)]
     pub fn is_log_empty(&self) -> Result<bool, StorageError> {
         let mut is_empty = true;
         self.read_records(|_, _| {

@@ -10,11 +10,11 @@ use distdb_store::kv::store::Writing;
 
 use super::*;
 use crate::cluster::members::{MEMBERS_MAX, Member};
+use crate::cluster::membership;
 use crate::consensus::configuration::Configuration;
 use crate::consensus::log::{Entry, Payload};
 use crate::consensus::record as raft_record;
 use crate::consensus::record::Tail;
-use crate::modes::broadcast;
 use crate::modes::raft::snapshot::Snapshot;
 use crate::node::{Found, Record};
 use crate::storage::memory::MemoryDisk;
@@ -28,7 +28,7 @@ fn name() -> NodeName {
 }
 
 fn identity(mode: Mode) -> Record {
-    let broadcast = broadcast::Record::bootstrap(NodeId(2), name(), ClusterId(1));
+    let broadcast = membership::Record::bootstrap(NodeId(2), name(), ClusterId(1));
     Record::Identity(Box::new(Identity { broadcast, mode, founder: true }))
 }
 

@@ -277,24 +277,15 @@ fn a_causal_read_does_not_wait_for_a_sync_of_the_other_log() {
 }
 
 #[test]
-fn an_invitation_and_a_backup_are_either_delegated_or_answered_once_durable() {
-    for (mode, delegates) in
-        [Mode::Raft, Mode::Broadcast].map(|mode| [(mode, false), (mode, true)]).concat()
-    {
+fn an_invitation_and_a_backup_are_delegated_once_durable() {
+    for mode in [Mode::Raft, Mode::Broadcast] {
         let mut driver = ManualSyncNode::start(mode);
-        if delegates {
-            driver.node.delegate_replies();
-        }
         driver.request(1, r#"{"op":"member_invite"}"#);
         assert!(driver.facts.is_empty() && driver.answers.is_empty(), "{mode:?}");
         driver.sync_all();
         driver.request(2, r#"{"op":"backup"}"#);
         match (&driver.facts[..], &driver.answers[..]) {
-            ([ReplyFacts::Invited { .. }, ReplyFacts::BackupAllowed(_)], []) if delegates => {}
-            ([], [(1, first), (2, second)]) if !delegates => {
-                assert!(matches!(first, Answer::Reply(_, Ok(Reply::Invited(_)))));
-                assert!(matches!(second, Answer::Reply(_, Ok(Reply::Backup(_)))));
-            }
+            ([ReplyFacts::Invited { .. }, ReplyFacts::BackupAllowed(_)], []) => {}
             other => panic!("{mode:?}: {other:?}"),
         }
     }
@@ -303,7 +294,6 @@ fn an_invitation_and_a_backup_are_either_delegated_or_answered_once_durable() {
 #[test]
 fn an_abandoned_request_is_not_delegated() {
     let mut driver = ManualSyncNode::start(Mode::Broadcast);
-    driver.node.delegate_replies();
     driver.request(1, r#"{"op":"member_invite"}"#);
     driver.step(Input::Abandoned(RequestId { connection: 1, sequence: driver.requests }));
     driver.sync_all();
@@ -313,7 +303,6 @@ fn an_abandoned_request_is_not_delegated() {
 #[test]
 fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
     let mut driver = ManualSyncNode::start(Mode::Raft);
-    driver.node.delegate_replies();
     driver.request(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
     let actor = Actor::new(7, "alice", &driver.node.config.name);
     let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());

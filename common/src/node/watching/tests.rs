@@ -83,7 +83,7 @@ impl WatchTestNode {
     /// Lets the client read everything.
     fn read(&mut self) {
         while self.node.catching_up().next().is_some() {
-            self.step(Input::Room { connection: 1 });
+            self.step(Input::Writable { connection: 1 });
         }
     }
 

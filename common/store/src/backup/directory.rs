@@ -6,14 +6,10 @@ use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::time::{millis, show_unix_ms};
 use serde::{Deserialize, Serialize};
 
-use crate::backup::format::BackupError;
 use crate::backup::retention::{self, ClockReadings};
-use crate::backup::timeline::Damage;
-use crate::backup::{RestoreError, Restored, restore_moment};
 
 /// Identifies a full backup and the changes after it, by the revision and time of that backup.
 /// Chains are ordered by revision first, because clocks may be wrong.
@@ -158,28 +154,6 @@ impl BackupChainProgress {
 
     pub(super) fn to_bytes(self) -> Vec<u8> {
         (serde_json::to_string(&self).expect("numbers serialize") + "\n").into_bytes()
-    }
-}
-
-/// Restores a backup directory to the revision or time `until`, or to its newest state. This is a
-/// simpler form of [`restore_moment`]: it returns no warnings, and its errors don't name the
-/// damaged file.
-///
-/// If no backup was running at the requested time, the last state before that time is restored.
-///
-/// # Errors
-///
-/// Fails if a needed file is damaged or can't be opened. Also fails if the backups lack the
-/// requested revision, or begin after the requested time. A time that occurred twice, because a
-/// clock was set back, may be refused too.
-pub fn restore_from<R: Read>(
-    chains: &[Chain],
-    until: Option<Moment>,
-    open: impl Fn(&str) -> io::Result<R>,
-) -> Result<Restored, BackupError> {
-    match restore_moment(chains, until, open) {
-        Ok((restored, _)) => Ok(restored),
-        Err(RestoreError::Damage(Damage { error, .. }) | RestoreError::Other(error)) => Err(error),
     }
 }
 

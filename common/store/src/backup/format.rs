@@ -65,7 +65,6 @@ const ETCD_HASH_BYTES: usize = 32;
 
 /// Returns the zero padding for a backup of `length` bytes that is served as an etcd snapshot.
 /// etcd's tools expect a multiple of 512 bytes, followed by a SHA-256.
-#[doc(hidden)]
 pub fn etcd_padding(length: u64) -> &'static [u8] {
     let missing = length.next_multiple_of(ETCD_BLOCK_BYTES.into()) - length;
     &[0; ETCD_BLOCK_BYTES as usize][..usize::try_from(missing).expect("it is less than a block")]
@@ -360,7 +359,6 @@ impl<R: Read> Reader<R> {
     /// # Errors
     ///
     /// Fails if the head is unreadable, truncated or damaged.
-    #[doc(hidden)]
     pub fn head(mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.summary()?.map(|summary| summary.head))
     }

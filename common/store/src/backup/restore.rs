@@ -42,7 +42,6 @@ impl Restored {
     /// Returns a warning that a restore by time may have picked the wrong state, because the
     /// restored history shows that a clock was set back. Returns `None` if no clock was, or if
     /// `until` is not a time.
-    #[doc(hidden)]
     pub fn clock_doubt(&self, until: Option<Moment>) -> Option<Doubt> {
         let set_back = self.contents.state.history.set_back();
         set_back.filter(|_| matches!(until, Some(Moment::UnixMs(_)))).map(Doubt::Clock)

@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::causal::version::Version;
 
-#[doc(hidden)]
-pub use Cursor as Place;
-
 /// Marks how far a state transfer has got through a store's versions. Versions are ordered by key,
 /// and then by the id of their write (dot).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

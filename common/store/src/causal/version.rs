@@ -10,9 +10,9 @@ use distdb_protocol::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::bytes_shared;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::write::{LAMPORT_MAX, Write};
-use crate::kv::bytes_shared;
 
 /// The most bytes that a [`Version`], one of a key's concurrent values, takes together with its
 /// key.

@@ -144,7 +144,6 @@ pub enum Row {
 
 /// A member's decision on an agent's request to enrol.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
     /// The requesting agent must retry later, because another agent has its name. If both have the
@@ -260,7 +259,6 @@ impl Agents {
     ///
     /// `shown` is the invitation that the agent presents now. It may be a different one, if the
     /// operator has changed the agent's token. Returns `None` unless both are for the same role.
-    #[doc(hidden)]
     pub fn invitation_for_return(
         &self,
         request: &AgentEnrolRequest,

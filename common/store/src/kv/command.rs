@@ -51,30 +51,27 @@ pub enum Command {
     /// Records that a joining node has used an invitation.
     Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
     /// Ends leases that the leader has found expired. It is for leases whose renewals are kept in
-    /// memory instead of in the Raft log. From cluster version 3 on.
+    /// memory instead of in the Raft log.
     ///
     /// Each id comes with the log index of the lease's last logged grant or renewal. If a later
     /// entry has renewed the lease, it is not ended.
     Expire(Vec<(LeaseId, u64)>),
     /// Switches all leases that are renewed in memory to being renewed through the Raft log, and
-    /// restarts their TTLs. From cluster version 3 on.
+    /// restarts their TTLs.
     ///
     /// This is the leader's fallback when all these leases have expired, but the disk is too full
     /// for an `Expire` entry that lists them. This entry is tiny, and afterwards the leases expire
     /// by the log's timestamps, without being listed.
     LogLeases,
     /// Sets the cluster secret, with which new nodes join, if the cluster has none. The field is
-    /// the hash of the secret that a member was started with. From cluster version 3 on.
+    /// the hash of the secret that a member was started with.
     AdoptSecret(Verifier),
-    /// Enrols an agent, or renews its enrolment. From cluster version 3 on.
-    #[doc(hidden)]
+    /// Enrols an agent, or renews its enrolment.
     Enrol(AgentEnrolRequest),
-    /// A request that the etcd gateway makes on behalf of an etcd user. From cluster version 3 on.
-    #[doc(hidden)]
+    /// A request that the etcd gateway makes on behalf of an etcd user.
     AskedBy(EtcdUser, Request),
     /// Enrols an agent in place of the agent with the same name that enrolled at the given log
-    /// index. From cluster version 4 on.
-    #[doc(hidden)]
+    /// index.
     ReplaceAgent(AgentEnrolRequest, u64),
 }
 

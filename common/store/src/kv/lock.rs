@@ -55,9 +55,6 @@ struct LockQueue {
     former: OrdSet<u64>,
 }
 
-#[doc(hidden)]
-pub use GrantEvent as Turn;
-
 /// Reports that a claim to a lock was granted, or has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantEvent {

@@ -152,7 +152,6 @@ pub enum Outcome {
     /// still usable.
     AgentRevoked(bool, Option<InvitationId>),
     /// The users or roles of etcd's clients were changed. The number is the new auth revision.
-    #[doc(hidden)]
     AuthChanged(u64),
 }
 
@@ -448,7 +447,6 @@ pub enum Refused {
     },
     /// The transaction would examine too many keys.
     TooMuchWork,
-    #[doc(hidden)]
     Auth(AuthRefusal),
 }
 

@@ -194,12 +194,6 @@ impl Sessions {
         self.sessions.len() < CLIENTS_MAX || self.sessions.contains_key(&client)
     }
 
-    /// The former name of [`Self::admits`], kept because it was released.
-    #[doc(hidden)]
-    pub fn has_room_for(&self, client: u128) -> bool {
-        self.admits(client)
-    }
-
     /// Records the outcome of the write that the log entry at `index` executed.
     pub fn remember(&mut self, index: u64, tag: Tag, hash: u64, outcome: Outcome) {
         let session = self.sessions.entry(tag.client).or_default();

@@ -73,11 +73,9 @@ pub struct State {
     pub sessions: Sessions,
     pub modes: ModeTable,
     pub rules: Arc<Rules>,
-    #[doc(hidden)]
     pub accounts: Accounts,
     pub invitations: Invitations,
     /// The enrolled agents. A backup keeps only their names and roles.
-    #[doc(hidden)]
     pub agents: Arc<Agents>,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
@@ -457,7 +455,6 @@ impl State {
 
     /// Panics if an invariant of one of the tables is broken. This reads the whole state, so it is
     /// meant for the simulator and for tests.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         self.store.check_invariants();
         self.history.check_invariants();

@@ -11,8 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use triomphe::ThinArc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::bytes_shared;
 use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
-use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 
 /// The value of a key with its metadata. Both are in one allocation, since there may be millions of

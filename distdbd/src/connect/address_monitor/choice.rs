@@ -11,15 +11,12 @@
 //!    that address for some time. So a member that is down prevents a return. The required time
 //!    doubles with each return. The node does not leave a stable address for another one in the
 //!    same network, because that one may float between machines.
-//! 3. **Guessing.** Versions before 0.5.0 don't dial back. If only such peers answer, the node
-//!    guesses an address, but only if it has nothing to lose: it has had no link, or has lost its
-//!    address, for some time. If a guess brings no link, the next guess undoes it.
-//! 4. **Alone.** A node without peers takes the address of the best rank at once. Without seeds, it
+//! 3. **Alone.** A node without peers takes the address of the best rank at once. Without seeds, it
 //!    stays as close to its first address as it can.
 //!
 //! # The property
 //!
-//! Once the network is stable and all members dial back, each member advertises the best-ranked of
+//! Once the network is stable, each member advertises the best-ranked of
 //! its addresses that all others reach. If several have that rank, it keeps its current one.
 
 #[cfg(test)]
@@ -35,11 +32,8 @@ use crate::connect::address_monitor::ranking::{
     AddressRank, RankedAddress, are_neighbours, shared_bits,
 };
 
-/// How long a node waits before replacing an advertised address that seems broken. That is long
-/// enough for the network to restart. It applies in two cases:
-///
-/// - the machine no longer has the address;
-/// - no member is connected, and no peer can test the address.
+/// How long a node keeps advertising an address that the machine no longer has. That is long enough
+/// for the network to restart.
 const GRACE_TIME: Duration = Duration::from_secs(6);
 
 /// The maximum number of alternatives to the advertised address that one round of checks tests.
@@ -76,9 +70,6 @@ const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 pub(super) struct AddressTest {
     pub(super) reached: usize,
     pub(super) failed: usize,
-    /// The number of peers that answered the request to dial this node, but did not try. Normally
-    /// their version is too old to support that.
-    pub(super) too_old: usize,
     /// How many of the peers in `reached` are members.
     pub(super) members_reached: usize,
 }
@@ -124,7 +115,7 @@ pub(super) enum AddressStep {
     /// it.
     Recheck,
     /// Advertise this address instead of the current one. Normally the reason is that peers can't
-    /// reach the current one. If no peer is able to test addresses, the node picks one untested.
+    /// reach the current one. A node without peers picks one untested.
     Leave(SocketAddr),
     /// Advertise the given address, because it is preferred to the current one (see
     /// [`AddressRank`]), and all members can reach it.
@@ -139,12 +130,9 @@ pub(super) enum AddressStep {
 /// results of earlier rounds of reachability tests.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// The time at which the advertised address began to seem broken. The address is replaced only
+    /// Since when the machine has lacked the advertised address. The address is replaced only
     /// [`GRACE_TIME`] later.
-    ///
-    /// It seems broken if the machine no longer has it. It is also suspected if no member is
-    /// connected, and the peers are too old to test whether the address is the cause.
-    doubted_since: Option<Time>,
+    lost_since: Option<Time>,
     failing_rounds: usize,
     /// A better address that this node will advertise once it has been reachable for long enough.
     /// The time says when its unbroken series of successful tests by all members began.
@@ -169,12 +157,6 @@ impl AddressFacts {
 
     fn has_verdict(&self) -> bool {
         self.check.reached + self.check.failed > 0
-    }
-
-    /// Whether this node is connected to no member, and can't find out if its advertised address is
-    /// the cause: the peers that answer are too old to test an address by dialling it.
-    pub(super) fn is_unlinked(&self) -> bool {
-        !self.has_verdict() && self.check.too_old > 0 && self.members > 0 && self.linked == 0
     }
 
     /// Returns the machine's addresses that would be better to advertise than the current one, the
@@ -210,16 +192,15 @@ impl AddressChooser {
     /// Decides whether to test an address, change the advertised address, or keep it. `now` is when
     /// the current round of checks began, and `facts` has its results so far.
     pub(super) fn next_step(&self, now: Time, facts: &AddressFacts) -> AddressStep {
-        let is_doubted = facts.is_lost || facts.is_unlinked();
-        let has_had_grace = self.doubted_since.is_some_and(|since| now.since(since) >= GRACE_TIME);
+        let has_had_grace = self.lost_since.is_some_and(|since| now.since(since) >= GRACE_TIME);
         let is_search_due = self.failing_rounds < SEARCH_ROUNDS
             || self.failing_rounds.is_multiple_of(SEARCH_ROUNDS);
-        if is_doubted && !has_had_grace {
+        if facts.is_lost && !has_had_grace {
             AddressStep::Keep
         } else if facts.members == 0 && !facts.has_verdict() {
             choose_alone(facts).map_or(AddressStep::Keep, AddressStep::Leave)
-        } else if is_doubted && !facts.has_verdict() {
-            guess(facts).map_or(AddressStep::Keep, AddressStep::Leave)
+        } else if facts.is_lost && !facts.has_verdict() {
+            AddressStep::Keep
         } else if !facts.is_failing() {
             self.step_to_return(now, facts)
         } else if facts.is_lost || is_search_due {
@@ -232,8 +213,7 @@ impl AddressChooser {
     /// Records the outcome of a round of address checks. `step` is the round's final decision, so
     /// it must be neither `Test` nor `Recheck`.
     pub(super) fn end_round(&mut self, now: Time, facts: &AddressFacts, step: AddressStep) {
-        let is_doubted = facts.is_lost || facts.is_unlinked();
-        self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(now));
+        self.lost_since = facts.is_lost.then(|| self.lost_since.unwrap_or(now));
         self.failing_rounds = if facts.is_failing() { self.failing_rounds + 1 } else { 0 };
         self.is_confirmed |= facts.has_verdict() && !facts.is_failing();
         if !facts.tests.is_empty() {
@@ -314,17 +294,6 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
         Some(own) if beats(own) && (facts.is_lost || own.failed > 0) => AddressStep::Leave(address),
         Some(_) | None => AddressStep::Keep,
     }
-}
-
-/// Guesses which address to advertise, for when the peers run versions that can't test an address.
-/// The first choice is the local address of a working connection to a peer. The second is the
-/// address that was advertised at startup.
-fn guess(facts: &AddressFacts) -> Option<SocketAddr> {
-    if facts.check.too_old == 0 {
-        return None;
-    }
-    let others = facts.others.iter().map(|other| other.address);
-    others.min_by_key(|address| (!facts.sources.contains(address), Some(*address) != facts.first))
 }
 
 /// Chooses a new address to advertise when there is no peer that could test it. Returns `None` to

@@ -54,9 +54,6 @@ pub(super) enum AddressState {
     Unchecked,
     Reached,
     Failing,
-    /// No member is connected, and the address can't be tested: the peers that answer are too old
-    /// to dial this node on request.
-    Unlinked,
 }
 
 /// One round of checking that peers can reach this node's advertised address. `ours` is this node's
@@ -89,12 +86,9 @@ impl CheckRound<'_> {
         let mut facts = self.facts(&answers, is_lost);
         let next_state = match state {
             _ if facts.is_failing() => AddressState::Failing,
-            _ if facts.is_unlinked() => AddressState::Unlinked,
             _ if !answers.is_empty() => AddressState::Reached,
             AddressState::Reached => AddressState::Reached,
-            AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => {
-                AddressState::Unchecked
-            }
+            AddressState::Unchecked | AddressState::Failing => AddressState::Unchecked,
         };
         if self.monitor.detection.is_some() {
             self.add_own_addresses(&mut facts, chooser.abandoned_address()).await;
@@ -188,7 +182,7 @@ impl CheckRound<'_> {
         // List the addresses of all interfaces only if the advertised address may have to be
         // replaced, because listing them is slow on a router with many interfaces.
         let has_strayed = is_alone && !facts.has_seeds && facts.first != facts.current;
-        if facts.is_failing() || facts.is_unlinked() || !facts.rank.is_stable() || has_strayed {
+        if facts.is_failing() || !facts.rank.is_stable() || has_strayed {
             addresses.extend(spawn_blocking(own_address::of_interfaces).await.unwrap_or_default());
             addresses.extend(&facts.sources);
         }
@@ -230,7 +224,6 @@ impl CheckRound<'_> {
         AddressTest {
             reached: count(answers, true),
             failed: count(answers, false),
-            too_old: answers.iter().filter(|answer| answer.is_reached.is_none()).count(),
             members_reached: reached.filter_map(|answer| self.member_of(answer)).count(),
         }
     }
@@ -306,7 +299,7 @@ impl CheckRound<'_> {
         linked.retain(|peer| peer.member.is_some_and(|id| self.is_linked(id)));
         let count = match state {
             AddressState::Reached => usize::from(self.number.is_multiple_of(IDLE_ROUNDS)),
-            AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => SAMPLE_MAX,
+            AddressState::Unchecked | AddressState::Failing => SAMPLE_MAX,
         };
         // Connected members are asked in rotation. Start at this node's position in the member
         // list, so that the nodes don't all ask the same member.

@@ -28,7 +28,7 @@ pub(crate) fn check(directory: &Path) -> Result<(), DaemonError> {
          3. stop the old daemons, and move their data directories away\n  \
          4. start this version with --restore FILE and an empty directory\n  \
          5. start each other node with --join and a token from distdbctl member invite\n  \
-         distdbctl help upgrading has the details, under \"Upgrading from 0.1\"",
+         distdbctl help upgrading-early has the details",
         directory.display()
     )))
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::{BootstrapIntent, SECRETS_VERSION};
+use common::cluster::forming::BootstrapIntent;
 use common::step::RequestId;
 use distdb_protocol::ops::cluster::Fact;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
@@ -96,9 +96,6 @@ impl Driver {
         let next = match self.node.invitations().get(id) {
             Some(known) if known.is_withdrawn => "restart this node with the current one",
             Some(_) => return None,
-            None if self.node.cluster_version() < SECRETS_VERSION => {
-                "upgrade all members, then run distdbctl upgrade finalize"
-            }
             None => "correct the file and restart this node, or run distdbctl secret add",
         };
         Some(format!("the cluster does not accept the secret of --secret-file ({id}); {next}"))

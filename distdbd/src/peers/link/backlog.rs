@@ -2,8 +2,7 @@
 //!
 //! Messages wait in lanes, which are served round-robin. So a message waits for those in its own
 //! lane, and for one time slice of each other lane. A large frame takes several time slices, one
-//! for each [`fragment`]. A peer of version 0.2.0 can't read fragments, and gets each frame in one
-//! piece.
+//! for each [`fragment`].
 //!
 //! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit this
 //! backlog: a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal
@@ -185,27 +184,20 @@ pub(super) struct LinkBacklog {
     /// entries. Its `prev` is the entry before those, so the follower finds no gap. The follower's
     /// answer confirms reads (Raft thesis §6.4) without waiting for the entries.
     early_heartbeat: Option<Append>,
-    /// Whether the peer can read fragments.
-    can_fragment: bool,
     /// The lane whose first frame is partly sent. Large frames of other lanes wait until it is
     /// complete, so that the peer needs only one reassembly buffer.
     fragmenting: Option<usize>,
 }
 
 impl LinkBacklog {
-    pub(super) fn new(can_fragment: bool) -> Self {
-        Self { can_fragment, ..Self::default() }
-    }
-
     /// How many time slices it takes to send a frame of `bytes` bytes.
     pub(super) fn time_slices_of(&self, bytes: usize) -> usize {
-        let is_long = self.can_fragment && bytes > SHORT_FRAME_BYTES_MAX;
-        if is_long { bytes.div_ceil(TIME_SLICE_BYTES) } else { 1 }
+        if bytes > SHORT_FRAME_BYTES_MAX { bytes.div_ceil(TIME_SLICE_BYTES) } else { 1 }
     }
 
     pub(super) fn push(&mut self, queued_frame: QueuedFrame) {
-        // Drop a message for an observer if its first entry is already queued. At cluster version
-        // 1, each repetition of an observer's request is answered, and one answer is enough.
+        // Drop a message for an observer if its first entry is already queued, as after the
+        // observer has started its request afresh.
         let mut waiting = self.lanes[queued_frame.lane as usize].iter();
         if !queued_frame.fed.is_empty()
             && waiting.any(|queued| queued.fed.contains(&queued_frame.fed.start))

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use common::cluster::hello::Hello;
-use common::peer::fragment;
 use distdb_protocol::identity::NodeName;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
@@ -78,8 +77,7 @@ impl LinkSender {
         peer: &Hello,
         faults: FaultInjector,
     ) -> Self {
-        let backlog = LinkBacklog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
-        let state = Mutex::new(LinkSenderState { backlog, ..LinkSenderState::default() });
+        let state = Mutex::new(LinkSenderState::default());
         Self {
             stream,
             tls,

@@ -86,5 +86,6 @@ fn config(own: &Member, mode: Mode, seed: u64) -> Config {
         keeping: Keeping::default(),
         seed: seed.wrapping_mul(1_000).wrapping_add(own.id.0),
         is_traced: false,
+        policy: Default::default(),
     }
 }

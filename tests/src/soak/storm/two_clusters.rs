@@ -94,6 +94,8 @@ pub(super) fn meet(dir: &Path, dice: &mut Dice) {
             cluster.set_mode_of(&home.nodes, prefix, rule);
         }
     }
+    // A node's copy of the broadcast keys counts for its readiness only once a prefix has that mode.
+    wait_whole(&mut cluster);
     write(&cluster, &homes, |_, _| true, dice);
     judge(&cluster, &homes);
 

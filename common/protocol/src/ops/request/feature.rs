@@ -1,8 +1,8 @@
-//! An operation or an argument, with the cluster version that it needs.
+//! An operation, with the cluster version that it needs.
 
 use crate::ops::failure::{ErrorCode, Failure};
 
-/// An operation or argument that a request may use only from a certain cluster version on.
+/// An operation that a request may use only from a certain cluster version on.
 #[derive(Debug)]
 pub struct VersionGatedFeature {
     pub(in crate::ops) version: u32,

@@ -136,7 +136,7 @@ impl Request {
     }
 
     /// Returns whether the request has a value longer than [`VALUE_BYTES_MAX`]. Such a value is
-    /// accepted only for keys in raft mode, and needs cluster version 2 or later.
+    /// accepted only for keys in raft mode.
     #[doc(hidden)]
     pub fn has_long_value(&self) -> bool {
         let is_long = |value: &Value| value.as_bytes().len() > VALUE_BYTES_MAX;

@@ -1,5 +1,4 @@
-//! The messages of an incremental repair. They may be sent only to a node whose greeting announces
-//! that it understands them.
+//! The messages of an incremental repair.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! Stops requests that this node has authorized with access rules that may be outdated, because the
 //! node lags behind the leader.
 
-use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::{Call, Request};
 
@@ -12,16 +11,10 @@ use crate::modes::raft::replica::Replica;
 /// Returns the hash of the access rules with which this node authorized a write, if they may be
 /// outdated. The hash is forwarded with the write, and the leader rejects the write unless its own
 /// rules have the same hash. `None` means that the leader does no such check.
-pub(super) fn rules_to_confirm(
-    pending: &PendingRequest,
-    replica: &Replica,
-    leader: NodeId,
-) -> Option<u64> {
+pub(super) fn rules_to_confirm(pending: &PendingRequest, replica: &Replica) -> Option<u64> {
     let raft = replica.raft();
     let current = replica.rules_digest();
-    let unconfirmed =
-        pending.rules.filter(|digest| *digest != current || raft.may_lag(replica.now()));
-    unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
+    pending.rules.filter(|digest| *digest != current || raft.may_lag(replica.now()))
 }
 
 /// Fails if this node authorized an administrative request with access rules that may be outdated.
@@ -30,24 +23,6 @@ pub(super) fn rules_to_confirm(
 pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result<(), Failure> {
     if pending.rules.is_some_and(|digest| digest != replica.rules_digest() || lags(replica)) {
         return Err(not_ready("the node lags, and may have outdated access rules"));
-    }
-    Ok(())
-}
-
-/// Fails a write if this node has dropped its etcd user name, but the leader may now need that name
-/// to check permissions.
-///
-/// Before cluster version 3, log entries can't store a user name, so this node drops it when the
-/// write arrives. The cluster may then be upgraded while the write waits to be sent.
-pub(super) fn check_omission(
-    pending: &PendingRequest,
-    replica: &Replica,
-    leader: NodeId,
-) -> Result<(), Failure> {
-    let raft = replica.raft();
-    let is_unsure = || !raft.leads() && raft.sends_reports(leader) && lags(replica);
-    if pending.omits_user && (raft.configuration().version() >= 3 || is_unsure()) {
-        return Err(not_ready("the cluster's version may have changed since the write arrived"));
     }
     Ok(())
 }

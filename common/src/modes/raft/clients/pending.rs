@@ -64,15 +64,12 @@ pub(super) struct PendingRequest {
     pub(super) action: RequestDispatch,
     pub(super) form: FullOrPartialReply,
     /// The newest protocol feature that the request uses. The leader's release must support it.
-    /// `None` if the request needs only the first cluster version.
+    /// `None` if the request needs nothing new.
     pub(super) feature: Option<&'static VersionGatedFeature>,
     /// A hash of the access rules under which this node authorized the request. The request may be
     /// rejected if the rules change before it runs. `None` if it is exempt, as a lease renewal is.
     pub(super) rules: Option<u64>,
     pub(super) etcd_user: Option<EtcdUser>,
-    /// Whether the name of the etcd user who sent this write was dropped from it. Before cluster
-    /// version 3, log entries can't store a user name.
-    pub(super) omits_user: bool,
     /// For a read with session consistency: the minimum revision that the client asked for. This
     /// node must reach that revision before it serves the read.
     pub(super) session: Option<u64>,
@@ -113,7 +110,6 @@ impl PendingRequest {
             feature,
             rules: None,
             etcd_user: None,
-            omits_user: false,
             session,
             index: None,
             lock,

@@ -115,7 +115,7 @@ pub(super) fn next_step(
         let name = name.clone();
         let key = *key;
         let is_observer = invitation.is_observer;
-        capacity::check(members.len(), members.version(), true)?;
+        capacity::check(members.len())?;
         let next = members.after(&Change::Add { node, name, key, is_observer });
         return next.map(Some).ok_or_else(|| Refusal::for_now("it was removed from the cluster"));
     };

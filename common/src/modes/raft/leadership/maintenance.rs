@@ -20,7 +20,7 @@ use crate::modes::raft::replica::Replica;
 const TICK: Duration = Duration::from_millis(250);
 
 /// The shortest interval at which an idle leader writes a timestamp to the log, just to record that
-/// time has passed. Some leases expire by these timestamps. Applies from cluster version 3 on.
+/// time has passed. Some leases expire by these timestamps.
 ///
 /// If all members restart, the time since the last timestamp is lost, so a lease may last up to one
 /// interval longer. A failover loses no time, because the followers measure it.
@@ -106,9 +106,7 @@ impl LeaderMaintenanceTimes {
         }
         let now_ms = replica.stamp().log_ms;
         let left = Duration::from_millis(replica.state().leases.ends_at()?.saturating_sub(now_ms));
-        // Before cluster version 3, a failover loses the time since the last timestamp in the log,
-        // which prolongs leases. So write timestamps often.
-        if !self.has_ticked || replica.raft().version() < 3 {
+        if !self.has_ticked {
             return Some(TICK);
         }
         let quiet = Duration::from_millis(now_ms.saturating_sub(replica.state().log_ms));
@@ -155,11 +153,10 @@ fn is_history_long(replica: &Replica) -> bool {
 /// The revision up to which the history should be compacted now; `None` if no compaction is due.
 fn due_compaction(replica: &Replica) -> Option<u64> {
     let history = &replica.state().history;
-    let keeping @ Keeping { events, .. } = &replica.config().keeping;
-    let age = keeping.age_at(replica.raft().version());
+    let Keeping { events, age, .. } = &replica.config().keeping;
     // For each limit of the history (age, count, size), find the revision to compact up to. For the
     // age limit, keep one more revision: undoing the oldest kept change needs the state before it.
-    let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(age))) - 1;
+    let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(*age))) - 1;
     let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
     let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
     // If the history is too large or a disk is short of space, compact the older half of the

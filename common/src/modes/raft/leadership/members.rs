@@ -78,6 +78,10 @@ impl From<NotNow> for Failure {
                 let message = "the leader has not committed anything yet";
                 Self::new(ErrorCode::NotReady, message).retry_after_ms(100)
             }
+            NotNow::OldVersion => {
+                let message = "the leader has yet to raise the cluster's old version";
+                Self::new(ErrorCode::NotReady, message).retry_after_ms(100)
+            }
             NotNow::OtherChange => {
                 let message = "another membership change is still in progress";
                 Self::new(ErrorCode::Busy, message).retry_after_ms(100)

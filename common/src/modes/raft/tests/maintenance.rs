@@ -145,16 +145,6 @@ fn history_is_forgotten_by_age() {
     assert_eq!(cluster.node(1).state().history.floor(), 7);
 }
 
-#[test]
-fn only_the_default_age_grows_with_version_3() {
-    let hours = |age| {
-        [2, 3]
-            .map(|version| Keeping { age, ..Keeping::default() }.age_at(version).as_secs() / 3_600)
-    };
-    assert_eq!(hours(Keeping::AGE_BY_VERSION), [1, 720]);
-    assert_eq!(hours(Duration::from_secs(3_600)), [1, 1]);
-}
-
 const MONTH_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// After the wall clock had been ahead for a month, the times of changes stood still for a month,
@@ -281,7 +271,6 @@ fn answered_values_hold_up_nobody() {
 
 /// Sends a request 20 times in each of some batches. Returns the most changes in memory.
 fn peak_of(mut cluster: Cluster, line: &str, batches: u64) -> usize {
-    cluster.request(1, Request::UpgradeFinalize, None);
     let call = Call::parse(line.as_bytes()).expect("it is valid");
     let all: Vec<_> =
         (0..20 * batches).map(|sequence| RequestId { connection: 2, sequence }).collect();
@@ -309,7 +298,6 @@ fn touches_of_a_long_value_do_not_outrun_the_compaction() {
 #[test]
 fn touches_that_wait_hold_up_no_other_client() {
     let mut cluster = cluster(Keeping::default());
-    cluster.request(1, Request::UpgradeFinalize, None);
     cluster.put(1, &"v".repeat(1 << 20), None);
     let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
     let id = |connection, sequence| RequestId { connection, sequence };

@@ -179,7 +179,8 @@ fn the_only_voter_answers_nothing_that_it_has_not_synced() {
         unreachable!("it is one")
     };
     // So it stays a learner.
-    let appended = Consensus::Appended(Appended { room: FreeSpace::Tight, ..appended }).into();
+    let appended =
+        Consensus::Appended(Appended { free_space: FreeSpace::Tight, ..appended }).into();
     let inputs = [ask, appended].map(|message| Input::Message { from: NodeId(2), message });
     let [early, late] = cluster.run_batch(1, inputs.into());
     let has_message = |outbox: &Outbox<RaftMode>| {

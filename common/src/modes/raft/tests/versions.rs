@@ -1,149 +1,100 @@
-//! Requests that need cluster version 2, before, while and after it is reached.
+//! A cluster whose version is too old to be served, before, while and after it is raised.
 
-use distdb_protocol::ops::compare::{Compare, Relation, Target};
-use distdb_protocol::ops::etcd_auth::EtcdUser;
-use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_protocol::ops::txn::Txn;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
 use super::*;
+use crate::cluster::hello::{Hello, PROTOCOL_MIN};
+use crate::modes::raft::message::Ask;
 
 #[test]
-fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {
-    let mut cluster = upgraded();
-    let length = cluster.log(1).len();
-    for node in [1, 2] {
-        let id = cluster.request(node, comparison(), Some(node));
-        cluster.settle();
-        let failure = outcome(&cluster, id).expect_err("too early");
-        assert_eq!((failure.code, failure.applied), (ErrorCode::Version, Some(Applied::No)));
-        assert!(failure.hint.is_some_and(|hint| hint.contains("distdbctl upgrade finalize")));
-    }
-    assert_eq!(cluster.log(1).len(), length);
-}
+fn a_new_leader_raises_each_old_version_with_a_majority() {
+    for version in 1..PROTOCOL_MIN {
+        let mut cluster = stored_at(version);
+        cluster.time_out(1);
+        cluster.settle_between(&[1, 2]);
+        assert_eq!((cluster.raft(1).version(), cluster.raft(3).leader()), (PROTOCOL_MIN, None));
 
-#[test]
-fn so_do_general_transactions_deleted_ranges_client_urls_and_long_values() {
-    let mut cluster = upgraded();
-    let length = cluster.log(1).len();
-    let long = format!(r#"{{"op":"put","key":"k","value":"{}"}}"#, "v".repeat(1024 * 1024 + 1));
-    for line in [
-        r#"{"op":"transact","else":[{"op":"transact","then":[{"op":"incr","key":"k"}]}]}"#,
-        r#"{"op":"delete_range","start":"a"}"#,
-        r#"{"op":"member_urls","urls":[]}"#,
-        r#"{"op":"lease_grant_unlogged","ttl_ms":1000}"#,
-        r#"{"op":"put_many","puts":[{"key":"k","value":"v"}]}"#,
-        &format!(r#"{{"op":"txn","else":[{long}]}}"#),
-        &long,
-    ] {
-        let id = cluster.call(2, Call::parse(line.as_bytes()).expect("a request"));
-        cluster.settle();
-        assert_eq!(outcome(&cluster, id).map_err(|failure| failure.code), Err(ErrorCode::Version));
-    }
-    let reading = br#"{"op":"transact","then":[{"op":"scan","key":"k"}]}"#;
-    let id = cluster.call(2, Call::parse(reading).expect("a request"));
-    cluster.settle();
-    cluster.beat(1);
-    assert!(matches!(outcome(&cluster, id), Ok(Reply::Transacted(_))));
-    assert_eq!(cluster.log(1).len(), length);
-}
-
-#[test]
-fn a_leader_that_knows_only_version_1_is_not_sent_one() {
-    let mut cluster = upgraded();
-    cluster.nodes.get_mut(&2).expect("it runs").replica.on_peer_up(NodeId(1), 1);
-    let id = cluster.request(2, comparison(), None);
-    assert_eq!(cluster.take(2, 1), []);
-    assert_eq!(outcome(&cluster, id).map_err(|failure| failure.code), Err(ErrorCode::Version));
-}
-
-#[test]
-fn a_follower_that_has_not_heard_of_the_finalization_accepts_one() {
-    let mut cluster = upgraded();
-    let finalize = cluster.request(1, Request::UpgradeFinalize, None);
-    cluster.settle_between(&[1, 2]);
-    assert!(outcome(&cluster, finalize).is_ok() && cluster.raft(3).version() == 1);
-    let id = cluster.request(3, comparison(), None);
-    cluster.settle();
-    cluster.beat(1);
-    assert!(matches!(outcome(&cluster, id), Ok(Reply::Txn(done)) if done.succeeded));
-}
-
-/// Before version 3, a write is logged without its etcd user, so no member could check it later.
-#[test]
-fn a_write_without_its_etcd_user_is_refused_if_it_has_waited_through_the_finalization() {
-    for gets_entries_first in [true, false] {
-        let mut cluster = upgraded();
-        let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
-        let put = put.request.of_etcd_user(EtcdUser::default());
-        let early = cluster.request(3, put.clone(), None);
         cluster.settle();
         cluster.beat(1);
-        assert!(outcome(&cluster, early).is_ok());
-
-        let finalize = cluster.request(1, Request::UpgradeFinalize, None);
-        cluster.settle_between(&[1, 2]);
-        assert!(outcome(&cluster, finalize).is_ok());
-        if !gets_entries_first {
-            cluster.take(1, 3);
-            cluster.put(1, "next", None);
-        }
-        cluster.time_out(3);
-        let late = cluster.request(3, put, None);
-        cluster.now = cluster.now + 2 * ELECTION;
+        let put = cluster.put(3, "v", None);
         cluster.settle();
-
-        let failure = outcome(&cluster, late).expect_err(&format!("{gets_entries_first}"));
-        assert_eq!((failure.code, failure.applied), (ErrorCode::NotReady, Some(Applied::No)));
+        assert!(matches!(cluster.answer(put), Some(Answer::Reply(_, Ok(_)))), "{version}");
+        assert_eq!(cluster.raft(3).version(), PROTOCOL_MIN);
     }
 }
 
 #[test]
-fn it_is_also_refused_by_the_leader_if_the_follower_has_noticed_nothing() {
-    let mut cluster = upgraded();
-    let changes = [
-        r#"{"add_user":{"user":"root"}}"#,
-        r#"{"add_role":{"role":"root"}}"#,
-        r#"{"grant_role":{"user":"root","role":"root"}}"#,
-        r#"{"enable":{"secret":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="}}"#,
-    ];
-    let changes =
-        changes.map(|json| Request::EtcdAuthChange(serde_json::from_str(json).expect(json)));
-    for request in [Request::UpgradeFinalize].into_iter().chain(changes) {
-        let id = cluster.request(1, request, None);
-        cluster.settle_between(&[1, 2]);
-        outcome(&cluster, id).expect("a change");
-    }
-
-    let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
-    let id = cluster.request(3, put.request.of_etcd_user(EtcdUser::default()), None);
-    cluster.settle();
-
-    let failure = outcome(&cluster, id).expect_err("it has no login");
+fn a_member_is_not_ready_and_takes_no_write_until_the_raise_is_committed() {
+    let mut cluster = following(true);
+    assert!(cluster.node(2).readiness().is_err_and(|reason| reason.contains("at version 2")));
+    let put = cluster.put(2, "v", None);
+    let Some(Answer::Reply(_, Err(failure))) = cluster.answer(put) else { panic!("no refusal") };
     assert_eq!((failure.code, failure.applied), (ErrorCode::NotReady, Some(Applied::No)));
 }
 
-/// Three members of this release at version 1, led by the first.
-fn upgraded() -> Cluster {
+#[test]
+fn a_member_names_who_holds_the_raise_back() {
+    let mut cluster = following(true);
+    cluster.step(2, Input::PeerDown(NodeId(3)));
+    let reason = cluster.node(2).readiness().expect_err("too early");
+    assert!(reason.contains("waits for n3") && reason.contains("member transfer"), "{reason}");
+}
+
+#[test]
+fn only_a_leader_of_the_previous_release_is_asked_to_finalize() {
+    for is_previous in [true, false] {
+        let mut cluster = following(is_previous);
+        assert_eq!(finalizations(&mut cluster), [usize::from(is_previous), 0]);
+    }
+}
+
+#[test]
+fn a_leader_that_has_reconnected_with_this_release_is_not_asked() {
+    let mut cluster = following(true);
+    cluster.step(2, Input::PeerDown(NodeId(1)));
+    cluster.step(2, Input::PeerUp(Box::new(hello_of_leader(false))));
+    assert_eq!(finalizations(&mut cluster), [0, 0]);
+}
+
+/// Three members whose logs begin at `version`.
+fn stored_at(version: u32) -> Cluster {
     let mut cluster = Cluster::of(3);
     for disk in cluster.disks.values_mut() {
         let first = &mut disk.0[0].tail.as_mut().expect("the members").entries[0];
-        first.payload = Payload::Configuration(Box::new(voters_up_to(3).with_version(1)));
+        first.payload = Payload::Configuration(Box::new(voters_up_to(3).with_version(version)));
     }
     for node in 1..=3 {
         cluster.restart(node);
     }
-    cluster.elect(1);
-    cluster.beat(1);
     cluster
 }
 
-fn comparison() -> Request {
-    let target = Target::Number("1".parse().expect("a number"));
-    let compares = vec![Compare { key: key(), relation: Relation::Less, target }];
-    Request::Txn(Txn { compares, ..Txn::new() })
+/// Member 2 follows member 1 at version 2, which that leader does not raise.
+fn following(is_previous_release: bool) -> Cluster {
+    let mut cluster = stored_at(2);
+    cluster.step(2, Input::PeerUp(Box::new(hello_of_leader(is_previous_release))));
+    let prev = cluster.raft(2).log().last();
+    let term = Term(cluster.raft(2).term() + 1);
+    let entries = vec![Entry { term, payload: Payload::Noop }];
+    let commit = Index(prev.index.0 + 1);
+    let append = Append { term, prev, entries, commit, round: 0, has_space: true };
+    let message = Message::Raft(Consensus::Append(append));
+    cluster.step(2, Input::Message { from: NodeId(1), message });
+    assert_eq!((cluster.raft(2).leader(), cluster.raft(2).version()), (Some(NodeId(1)), 2));
+    cluster
 }
 
-fn outcome(cluster: &Cluster, id: RequestId) -> Result<Reply, Failure> {
-    let Some(Answer::Reply(_, outcome)) = cluster.answer(id) else { panic!("no answer") };
-    outcome.clone()
+fn hello_of_leader(is_previous_release: bool) -> Hello {
+    let hello = Hello::new(NodeId(1), name(1), "n1:7101".to_owned());
+    Hello { protocol_newest: hello.protocol_newest.filter(|_| !is_previous_release), ..hello }
+}
+
+/// How many requests to finalize member 2 sends to the members 1 and 3 within a heartbeat interval.
+fn finalizations(cluster: &mut Cluster) -> [usize; 2] {
+    cluster.now = cluster.now + HEARTBEAT;
+    cluster.step(2, Input::Tick);
+    let finalize = Ask::Lead(Box::new(Request::UpgradeFinalize));
+    let is_finalize =
+        |message: &&Message| matches!(message, Message::Ask { what, .. } if *what == finalize);
+    [1, 3].map(|to| cluster.take(2, to).iter().filter(is_finalize).count())
 }

@@ -36,6 +36,7 @@ fn config(mode: Mode) -> Config {
         keeping: Keeping::default(),
         seed: 1,
         is_traced: false,
+        policy: Default::default(),
     }
 }
 

@@ -63,7 +63,6 @@ impl State {
     /// Each agent must first enrol again with a new token. Until then its services can't renew
     /// their leases, which would expire. Leases that hold or wait for locks are not extended,
     /// because other clients need those locks.
-    #[doc(hidden)]
     pub fn hold_services_of_agents(&mut self) -> usize {
         let hold_ms = millis(SERVICE_HOLD);
         let is_held = |lease: &Lease| {

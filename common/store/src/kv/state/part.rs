@@ -49,13 +49,11 @@ pub enum Part {
     Access(AccessRule),
     /// The time of the last backup.
     BackedUp(u64),
-    /// The client URLs of a member; from cluster version 2 on.
+    /// The client URLs of a member.
     ClientUrls(NodeId, Vec<String>),
-    /// A row of the table of agents; from cluster version 3 on.
-    #[doc(hidden)]
+    /// A row of the table of agents.
     Agent(agents::Row),
-    /// A user or a role of etcd's clients; from cluster version 3 on.
-    #[doc(hidden)]
+    /// A user or a role of etcd's clients.
     Account(accounts::Row),
 }
 

@@ -1,4 +1,4 @@
-//! Executes the simple transactions (`txn`) of cluster version 1, by converting them to general
+//! Executes the simple transactions (`txn`), by converting them to general
 //! ones.
 //!
 //! Simple transactions keep their own limits and their own order of errors: the modes of all

@@ -44,7 +44,6 @@ struct SimulatedMember {
     chooser: AddressChooser,
     is_member: bool,
     is_up: bool,
-    dials_back: bool,
     lost_since: Option<Time>,
     returns: u32,
 }
@@ -149,7 +148,6 @@ impl SimulatedNetwork {
                 chooser: AddressChooser::default(),
                 is_member: host < 2 || rng.random_bool(0.7),
                 is_up: true,
-                dials_back: true,
                 lost_since: None,
                 returns: 0,
             }
@@ -194,7 +192,6 @@ impl SimulatedNetwork {
                 member.addresses.insert(0, address(network, self.last_temporary));
             }
             6 => member.is_up ^= true,
-            7 => member.dials_back ^= true,
             _ => member.is_member ^= at >= 2,
         }
     }
@@ -216,9 +213,7 @@ impl SimulatedNetwork {
     fn test(&self, at: usize, address: SocketAddr) -> AddressTest {
         let mut test = AddressTest::default();
         for peer in self.peers(at).filter(|peer| self.members[*peer].is_up) {
-            if !self.members[peer].dials_back {
-                test.too_old += 1;
-            } else if self.reaches(peer, at, address) {
+            if self.reaches(peer, at, address) {
                 test.reached += 1;
                 test.members_reached += 1;
             } else {
@@ -325,13 +320,11 @@ impl SimulatedNetwork {
         let member = &self.members[at];
         let own = self.test(at, member.advertised);
         if let AddressStep::Leave(_) = step {
-            let is_guess = own.reached + own.failed == 0;
-            assert!(is_guess || own.failed > 0, "{at} leaves an address that all reach");
+            let is_untested = own.reached + own.failed == 0;
+            assert!(is_untested || own.failed > 0, "{at} leaves an address that all reach");
             let has_waited =
                 member.lost_since.is_some_and(|since| self.now.since(since) >= GRACE_TIME);
-            let doubted_since = member.chooser.doubted_since;
-            let was_unlinked = doubted_since.is_some_and(|since| Some(since) != member.lost_since);
-            assert!(!facts.is_lost || has_waited || was_unlinked, "{at} gives no grace time");
+            assert!(!facts.is_lost || has_waited, "{at} gives no grace time");
         }
         if let AddressStep::Return(address) = step {
             let members = facts.members;
@@ -354,7 +347,6 @@ impl SimulatedNetwork {
     fn settle(&mut self) {
         for member in &mut self.members {
             member.is_up = true;
-            member.dials_back = true;
         }
         let members: Vec<_> = self.peers(usize::MAX).collect();
         let returns = self.members.iter().map(|member| member.returns).max().unwrap_or(0);

@@ -59,7 +59,7 @@ fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
     let long = long_append(1_000_000);
     let round = append(1, 6, 0, 2);
     let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
-    let mut backlog = LinkBacklog::new(true);
+    let mut backlog = LinkBacklog::default();
     let mut out = Vec::new();
     backlog.push(queued_frame(&long, true));
     backlog.take_time_slice(&mut out);
@@ -75,7 +75,7 @@ fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() 
     for bytes in around(SHORT_FRAME_BYTES_MAX).chain(around(3 * SHORT_FRAME_BYTES_MAX)) {
         let requests = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
         let long = long_append(4 * SHORT_FRAME_BYTES_MAX);
-        let mut backlog = LinkBacklog::new(true);
+        let mut backlog = LinkBacklog::default();
         for message in requests.iter().chain([&long]) {
             backlog.push(queued_frame(message, false));
         }
@@ -109,19 +109,9 @@ fn lanes_take_turns_with_their_long_frames() {
     );
 }
 
-#[test]
-fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
-    let long = queued_frame(&long_append(1_000_000), true);
-    let mut out = Vec::new();
-    let mut backlog = LinkBacklog::new(false);
-    backlog.push(long.clone());
-    backlog.take_time_slice(&mut out);
-    assert!(out == long.frame);
-}
-
 /// The order in which `messages` are sent if they are all queued at once.
 fn sent(messages: &[Message]) -> Vec<Message> {
-    let mut backlog = LinkBacklog::new(true);
+    let mut backlog = LinkBacklog::default();
     for message in messages {
         backlog.push(queued_frame(message, false));
     }
@@ -160,7 +150,7 @@ fn append_of(bytes: usize, term: u64, prev: u64, entries: usize, round: u64) -> 
     let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
     let prev = EntryId { term, index: Index(prev) };
     let entries = vec![entry; entries];
-    raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
+    raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_space: true }))
 }
 
 fn ask(ask: u64, what: Ask) -> Message {

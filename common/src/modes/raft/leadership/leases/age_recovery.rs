@@ -52,7 +52,6 @@ impl LeaseAgeRecovery {
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
-            && raft.version() >= 3
             && raft.leads_since().is_some_and(is_applied)
             && is_applied(raft.configuration_id().index)
             && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))

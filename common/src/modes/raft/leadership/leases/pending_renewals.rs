@@ -75,11 +75,7 @@ impl PendingLeaseRenewals {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        // Check the version even if the state has leases that are renewed only in memory
-        // (`has_unlogged`). Bypassing the log needs cluster version 3, but an earlier release may
-        // have restored those leases from a backup.
-        let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
-        if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
+        if is_full || command.len() > RENEWAL_BYTES_MAX || !state.leases.has_unlogged() {
             return None;
         }
         let Proposal { origin, command, .. } = Proposal::read(command)?;
