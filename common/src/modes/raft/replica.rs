@@ -1,5 +1,7 @@
 //! This node's copy of the replicated state, and the Raft instance whose entries it applies.
 
+mod versions;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +14,6 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::{Header, Served};
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::version::VersionGatedFeature;
 use distdb_protocol::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use distdb_protocol::term::{EntryId, Index, Stamp};
 use distdb_protocol::time::Time;
@@ -21,8 +22,7 @@ use distdb_store::kv::journal::Journal;
 use distdb_store::kv::outcome::Outcome;
 use distdb_store::kv::state::{Applied, State};
 
-use crate::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN};
-use crate::cluster::upgrade::UpgradeReadiness;
+use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::config::Config;
 use crate::config::StorageLimits;
 use crate::consensus::log::Payload;
@@ -298,11 +298,6 @@ impl Replica {
         self.of_previous_release.remove(&hello.node);
         self.of_previous_release.extend(hello.protocol_newest.is_none().then_some(hello.node));
         self.presence.on_peer_up(self.clock.now, hello.node);
-    }
-
-    /// The leader, if it is connected and runs release 0.7.0.
-    pub(super) fn leader_of_previous_release(&self) -> Option<NodeId> {
-        self.raft.leader().filter(|leader| self.of_previous_release.contains(leader))
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
@@ -621,55 +616,6 @@ impl Replica {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);
         self.state.bytes() - self.state.history.bytes() - passing + counted
-    }
-
-    /// Checks that the cluster version supports a request. Whether it has all that a write needs is
-    /// left to the leader, because this node may not have heard yet that the version was raised.
-    pub(super) fn check_version(&self, request: &Request) -> Result<(), Failure> {
-        if request.is_write() {
-            self.check_raised()
-        } else {
-            request.check_version(self.raft.version())
-        }
-    }
-
-    /// Checks that the leader's release supports `feature`. An older leader would append the write
-    /// to its log without understanding it.
-    pub(super) fn check_leader(
-        &self,
-        leader: NodeId,
-        feature: &VersionGatedFeature,
-    ) -> Result<(), Failure> {
-        self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
-    }
-
-    /// At the leader: checks that the cluster version is high enough for a write. It uses the
-    /// newest version in the log, even if that upgrade is uncommitted, because the write can only
-    /// commit after the upgrade.
-    pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
-        let version = self.raft.configuration().version();
-        if version < PROTOCOL_MIN {
-            return self.check_raised();
-        }
-        let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
-        let Some(request) = proposal.and_then(|read| read.command.into_request()) else {
-            return Ok(());
-        };
-        request.check_version(version)
-    }
-
-    pub(super) fn upgrade(&self) -> UpgradeReadiness {
-        let members = self.raft.configuration().members();
-        UpgradeReadiness::of(
-            self.raft.version(),
-            members.map(|(id, member)| (&member.name, self.version_of(id))),
-        )
-    }
-
-    /// The newest cluster version that a member supports; `None` if it is not connected.
-    fn version_of(&self, member: NodeId) -> Option<u32> {
-        let theirs = self.versions.get(&member).copied();
-        if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
     /// The time in milliseconds on the clock that stamps log entries. A new leader counts on from
