@@ -18,10 +18,7 @@ form_released() {
         remove_address "$n" "$PRIVATE.$n"
         boot "$n"
         advertises "$n" "$PUBLIC.$n"
-        add_address "$n" "$PRIVATE.$n"rst" "$second"
-        else
-            add_address "$n" "$PRIVATE.$n"
-        fi
+        add_address "$n" "$PRIVATE.$n"
         settles_at "$PRIVATE".{1,2,3}
         # A released member would take it for a copy if their link had begun with the old address.
         for m in 1 2 3; do

@@ -173,15 +173,15 @@ all_read() {
     start_node node1
     bin=$released start_node node3
     for node in node1 node2; do wait_for $node members=3; done
-    flags=(--node node3 --listen 127.0.0.1:0 --data-dir image --runtime-dir "$dir/other")
-    background "$today/distdbd" "${flags[@]}" --moved 2>clone.log
+    clone=(--node node3 --listen 127.0.0.1:0 --data-dir image --runtime-dir "$dir/other")
+    background "$today/distdbd" "${clone[@]}" --moved 2>clone.log
     eventually grep -q 'this node has a twin' clone.log
     ctl --node node3 put k v
     kill "$helper"
     wait "$helper"
     # Without its twin, only the mark can keep it out.
     kill_node node3
-    background "$released/distdbd" "${flags[@]}" 2>released.log
+    background "$released/distdbd" "${clone[@]}" 2>released.log
     eventually grep -q 'has a twin' released.log
     eventually test -S other/node3/control.sock
     run ! ctl --runtime-dir "$dir/other" --node node3 put k v
