@@ -263,12 +263,12 @@ impl<P: Protocol> Effects<P> {
 
     /// Answers a request without waiting for this node's disk sync. The answer must stay true
     /// whatever happens to this node's disk, for example because a majority already has the write.
-    pub fn answer_early(&mut self, to: RequestId, answer: Answer) {
+    pub(crate) fn answer_early(&mut self, to: RequestId, answer: Answer) {
         self.early.answers.push((to, answer));
     }
 
     /// Lets `keep` modify each answer added so far, and drops those for which it returns false.
-    pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
+    pub(crate) fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
         self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));
         let mut needs = std::mem::take(&mut self.answer_needs).into_iter();
         self.answers.retain_mut(|(request, answer)| {
@@ -297,7 +297,7 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// Sends `message` to several peers; it is encoded only once.
-    pub fn send_each(&mut self, to: &Arc<[NodeId]>, message: P::Message) {
+    pub(crate) fn send_each(&mut self, to: &Arc<[NodeId]>, message: P::Message) {
         if !to.is_empty() {
             let to = Recipients::Each(Arc::clone(to));
             self.messages.push((self.needs, Envelope { to, message }));

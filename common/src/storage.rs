@@ -166,7 +166,7 @@ pub enum FreeSpace {
 /// Every write, even a failed one, may leave a stored outcome for retries, and expiring those
 /// outcomes takes a log entry. If clients could use up the reserve, that entry would never fit, and
 /// the cluster could stay blocked forever.
-pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
+pub(crate) const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
 // Check that clients get a share of a full disk's emergency reserve, even with the smallest WAL
 // segments. The reserve is half a segment, less a header and the space for Raft's votes. Clients

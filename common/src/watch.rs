@@ -138,7 +138,8 @@ impl Watches {
     }
 
     /// Starts a watch in raft mode at the revision `from`, which may be in the past or the future.
-    pub fn begin_at(&mut self, now: Time, request: RequestId, watch: Watch, from: u64) {
+    #[cfg(test)]
+    pub(crate) fn begin_at(&mut self, now: Time, request: RequestId, watch: Watch, from: u64) {
         self.begin(now, request, watch);
         self.move_to(request, from);
     }
@@ -338,7 +339,7 @@ impl Watches {
 
     /// Returns the watches that are due for a progress line, and restarts their timers. Watches
     /// that still have changes to be sent are omitted.
-    pub fn take_quiet(&mut self, now: Time) -> Vec<RequestId> {
+    pub(crate) fn take_quiet(&mut self, now: Time) -> Vec<RequestId> {
         let mut quiet = Vec::new();
         while let Some(request) = self.progress.take_due(now) {
             let interval = self.all[&request].watch.progress.expect("it has a timer");

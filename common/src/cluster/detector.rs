@@ -85,7 +85,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
 /// A change in whether the detector suspects a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Transition {
+pub(crate) enum Transition {
     /// The peer has been silent for too long.
     Suspect,
     /// The peer's heartbeats arrive on time again.
@@ -97,7 +97,7 @@ pub enum Transition {
 /// Invariants: `checked_at`, the time of the last check, never decreases. `gaps`, the recent times
 /// between heartbeats, is never empty.
 #[derive(Debug, Clone)]
-pub struct Detector {
+pub(crate) struct Detector {
     interval: Duration,
     gaps: HeartbeatGaps,
     /// When the peer's current silence began. This is normally the time of its last heartbeat,
@@ -122,7 +122,7 @@ struct HeartbeatStreak {
 impl Detector {
     /// Starts monitoring a peer that sends one heartbeat per `interval`. The interval is clamped to
     /// between one millisecond and one hour.
-    pub fn new(now: Time, interval: Duration) -> Self {
+    pub(crate) fn new(now: Time, interval: Duration) -> Self {
         let interval = interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let mut gaps = HeartbeatGaps::default();
         gaps.push(micros(interval));
@@ -137,7 +137,7 @@ impl Detector {
     }
 
     /// Records a heartbeat. Returns [`Transition::Trust`] if that ends a suspicion.
-    pub fn hear(&mut self, now: Time) -> Option<Transition> {
+    pub(crate) fn hear(&mut self, now: Time) -> Option<Transition> {
         let level = self.level(now);
         let silence = micros(self.silence(now));
         let longest = micros(self.interval * GAP_INTERVALS_MAX);
@@ -175,7 +175,7 @@ impl Detector {
     ///
     /// Call this once per heartbeat interval. If calls are more than two intervals apart, the
     /// excess counts as a pause of this node, not as the peer's silence.
-    pub fn look(&mut self, now: Time) -> Option<Transition> {
+    pub(crate) fn look(&mut self, now: Time) -> Option<Transition> {
         let skipped = now.since(self.heard_at).saturating_sub(self.silence(now));
         self.heard_at = self.heard_at + skipped;
         self.checked_at = self.checked_at.max(now);
@@ -189,7 +189,7 @@ impl Detector {
 
     /// Returns the suspicion level (phi), from 0 to 99.9. It never decreases between two
     /// heartbeats.
-    pub fn level(&self, now: Time) -> f64 {
+    pub(crate) fn level(&self, now: Time) -> f64 {
         let silence = micros(self.silence(now)) as f64;
         let deviations = ((silence - self.acceptable_silence_us()) / self.deviation_us()).max(0.0);
         let exponent = deviations * (1.5976 + 0.07056 * deviations * deviations);
@@ -197,12 +197,12 @@ impl Detector {
     }
 
     /// Whether the peer is suspected.
-    pub fn is_suspected(&self) -> bool {
+    pub(crate) fn is_suspected(&self) -> bool {
         self.since.is_some()
     }
 
     /// Returns when the peer became suspected, or `None` if it is not suspected.
-    pub fn since(&self) -> Option<Time> {
+    pub(crate) fn since(&self) -> Option<Time> {
         self.since
     }
 

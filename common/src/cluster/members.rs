@@ -19,12 +19,12 @@ pub const MEMBERS_MAX: usize = super::capacity::MEMBERS_MAX + 64;
 pub const REMOVED_MAX: usize = 1_024;
 
 /// The maximum encoded size of one member: its name, address, numbers and keys, with their lengths.
-pub const MEMBER_BYTES_MAX: usize =
+pub(crate) const MEMBER_BYTES_MAX: usize =
     2 * (NAME_BYTES_MAX + 2) + ADDRESS_BYTES_MAX + 2 + 2 * 10 + size_of::<Keys>();
 
 /// The most bytes that the record of a removed member takes when encoded. The record has two `u64`
 /// varints of up to 10 bytes each: the node id, and the removal's sequence number.
-pub const REMOVED_BYTES_MAX: usize = 2 * 10;
+pub(crate) const REMOVED_BYTES_MAX: usize = 2 * 10;
 
 /// The upper bound for the counters in a member list received from a peer. It applies to each
 /// entry's version (`epoch`), and to each removal's sequence number.
@@ -167,7 +167,7 @@ impl Members {
     }
 
     /// Applies all removals that `other` knows of. Returns whether any of them was new.
-    pub fn remove_all_of(&mut self, other: &Self) -> bool {
+    pub(crate) fn remove_all_of(&mut self, other: &Self) -> bool {
         self.remove_all(&other.removed)
     }
 

@@ -86,7 +86,7 @@ impl Knowledge {
     }
 
     /// Returns how many of this node's causal writes `other` lacks.
-    pub fn causal_writes_beyond(&self, other: &Self) -> u64 {
+    pub(crate) fn causal_writes_beyond(&self, other: &Self) -> u64 {
         let beyond = |dot: Dot| dot.counter.saturating_sub(other.causal.get(dot.node));
         self.causal.iter().map(beyond).fold(0, u64::saturating_add)
     }
@@ -210,7 +210,7 @@ impl Survey {
 
     /// Returns why this node could not listen for incoming connections during the survey. If there
     /// is such an error, the survey may have missed members that this node does not know.
-    pub fn listen_error(&self) -> Option<&str> {
+    pub(crate) fn listen_error(&self) -> Option<&str> {
         self.listen_error.as_deref()
     }
 

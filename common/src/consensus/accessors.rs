@@ -69,7 +69,7 @@ impl Raft {
     }
 
     /// The index of the first entry of this node's term as leader; `None` if it does not lead.
-    pub fn leads_since(&self) -> Option<Index> {
+    pub(crate) fn leads_since(&self) -> Option<Index> {
         match &self.role {
             RaftRole::Leader(leader) => Some(leader.first),
             RaftRole::Follower { .. }
@@ -79,7 +79,7 @@ impl Raft {
     }
 
     /// The time since this node last heard from its leader; `None` unless it follows a leader.
-    pub fn leader_silence(&self, now: Time) -> Option<Duration> {
+    pub(crate) fn leader_silence(&self, now: Time) -> Option<Duration> {
         matches!(self.role, RaftRole::Follower { leader: Some(_) })
             .then(|| now.since(self.leader_heard_at))
     }
@@ -116,7 +116,7 @@ impl Raft {
 
     /// The number of entries that `member` lacks, as far as this leader knows. `None` if this node
     /// does not lead, or `member` is not another member.
-    pub fn lag_of(&self, member: NodeId) -> Option<u64> {
+    pub(crate) fn lag_of(&self, member: NodeId) -> Option<u64> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
         // A non-voter that gets its entries from another member (`Fed`) does not acknowledge them
@@ -153,7 +153,7 @@ impl Raft {
     }
 
     /// Whether this node is a member in the configuration of its last applied entry.
-    pub fn has_applied_as_member(&self) -> bool {
+    pub(crate) fn has_applied_as_member(&self) -> bool {
         let configuration = self.configurations.at(self.last_applied);
         self.last_applied > Index(0) && configuration.get(self.config.node).is_some()
     }

@@ -174,7 +174,7 @@ impl Configuration {
     }
 
     /// Whether `node` is a voter or an observer, as opposed to a learner that waits for promotion.
-    pub fn is_voter_or_observer(&self, node: NodeId) -> bool {
+    pub(crate) fn is_voter_or_observer(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.is_observer(node)
     }
 
@@ -260,14 +260,14 @@ impl Configuration {
 
     /// The highest number that a majority of the voters has reached, where `reached` gives each
     /// voter's number. For an odd number of voters, this is the median.
-    pub fn reached_by_majority(&self, reached: impl Fn(NodeId) -> u64) -> u64 {
+    pub(crate) fn reached_by_majority(&self, reached: impl Fn(NodeId) -> u64) -> u64 {
         let mut numbers: Vec<u64> = self.voters().map(reached).collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
         numbers.get(self.majority() - 1).copied().unwrap_or(0)
     }
 
     /// The highest log index that a majority of the voters has stored.
-    pub fn stored_by_majority(&self, stored: impl Fn(NodeId) -> Index) -> Index {
+    pub(crate) fn stored_by_majority(&self, stored: impl Fn(NodeId) -> Index) -> Index {
         Index(self.reached_by_majority(|voter| stored(voter).0))
     }
 
@@ -392,35 +392,35 @@ impl Configuration {
 ///
 /// Invariant: there is at least one configuration, and they are in the order of their log indexes.
 #[derive(Debug, Clone)]
-pub struct Configurations {
+pub(crate) struct Configurations {
     all: Vec<(Index, Configuration)>,
 }
 
 impl Configurations {
     /// Creates the list of configurations for a log that begins after `index`. The list starts with
     /// one element: `configuration`, which was in use at `index`.
-    pub fn behind(index: Index, configuration: Configuration) -> Self {
+    pub(crate) fn behind(index: Index, configuration: Configuration) -> Self {
         Self { all: vec![(index, configuration)] }
     }
 
     /// The configuration in use, which is the last one in the log.
-    pub fn latest(&self) -> &Configuration {
+    pub(crate) fn latest(&self) -> &Configuration {
         &self.all[self.all.len() - 1].1
     }
 
     /// The log position of the configuration in use.
-    pub fn latest_index(&self) -> Index {
+    pub(crate) fn latest_index(&self) -> Index {
         self.all[self.all.len() - 1].0
     }
 
     /// The configuration that was in use at `index`, or the oldest one known.
-    pub fn at(&self, index: Index) -> &Configuration {
+    pub(crate) fn at(&self, index: Index) -> &Configuration {
         let before = self.all.iter().rev().find(|(at, _)| *at <= index);
         &before.unwrap_or(&self.all[0]).1
     }
 
     /// The configurations after index `from` and up to index `to`, each with its index.
-    pub fn between(&self, from: Index, to: Index) -> Vec<(Index, Configuration)> {
+    pub(crate) fn between(&self, from: Index, to: Index) -> Vec<(Index, Configuration)> {
         let later = &self.all[self.all.partition_point(|(at, _)| *at <= from)..];
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
@@ -440,20 +440,20 @@ impl Configurations {
     }
 
     /// Records a configuration that was appended to the log at `index`.
-    pub fn append(&mut self, index: Index, configuration: Configuration) {
+    pub(crate) fn append(&mut self, index: Index, configuration: Configuration) {
         assert!(index > self.latest_index(), "a log grows at its end");
         self.all.push((index, configuration));
     }
 
     /// Forgets the configurations from `index` on, after the log was truncated there.
-    pub fn truncate(&mut self, index: Index) {
+    pub(crate) fn truncate(&mut self, index: Index) {
         assert!(self.all[0].0 < index, "what a snapshot holds is never cut");
         self.all.retain(|(at, _)| *at < index);
     }
 
     /// Forgets the old configurations after the log was compacted up to `index`. Keeps the one in
     /// use at `index`, and all later ones.
-    pub fn compact(&mut self, index: Index) {
+    pub(crate) fn compact(&mut self, index: Index) {
         let obsolete = self.all.partition_point(|(at, _)| *at <= index).saturating_sub(1);
         self.all.drain(..obsolete);
     }

@@ -88,28 +88,28 @@ impl Raft {
 
     /// Checks that the disks of this leader and of a majority have space for writes. The error says
     /// whose disk is full. Always succeeds on a node that does not lead.
-    pub fn check_disks(&self, now: Time) -> Result<(), String> {
+    pub(crate) fn check_disks(&self, now: Time) -> Result<(), String> {
         self.check_spaces(now, self.configuration(), |free_space| free_space == FreeSpace::Free)
     }
 
     /// At the leader: whether full disks keep it from committing writes. Either its own disk is
     /// full, or the voters with space are no majority. A disk is full when only its emergency
     /// reserve is left. Always `false` on other nodes.
-    pub fn is_any_full(&self, now: Time) -> bool {
+    pub(crate) fn is_any_full(&self, now: Time) -> bool {
         self.check_spaces(now, self.configuration(), |free_space| !free_space.is_full()).is_err()
     }
 
     /// Whether an entry of `entry_bytes` fits on the disks of this leader and of a majority, with
     /// `spare` bytes left over. The disks' emergency reserves count as space, so use this only for
     /// entries that add no data, such as deletions.
-    pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
+    pub(crate) fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
         self.check_spaces(now, self.configuration(), |free_space| free_space.takes(bytes)).is_ok()
     }
 
     /// Checks that this leader and a majority of `voters` have disk space for a change of the
     /// members or of the leader. The error says whose disk is full.
-    pub fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
+    pub(crate) fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
         self.check_spaces(now, voters, |free_space| {
             free_space.takes(cost(voters.bytes()) + MAINTENANCE_BYTES)
         })
@@ -117,7 +117,7 @@ impl Raft {
 
     /// How long this leader or its majority has had no disk space for writes; zero if this node
     /// does not lead.
-    pub fn full_for(&self, now: Time) -> Duration {
+    pub(crate) fn full_for(&self, now: Time) -> Duration {
         match &self.role {
             RaftRole::Leader(leader) => now.since(leader.had_space_at),
             RaftRole::Follower { .. }

@@ -44,7 +44,7 @@ impl Payload {
 
 impl Entry {
     /// The bytes that are counted for an entry in addition to its payload.
-    pub const OVERHEAD: usize = 48;
+    pub(crate) const OVERHEAD: usize = 48;
 
     /// An upper bound on the entry's size in messages and on the disk. It is also about the entry's
     /// size in memory.
@@ -104,7 +104,7 @@ impl Log {
     }
 
     /// The size of the entries after `index`, in bytes.
-    pub fn bytes_behind(&self, index: Index) -> u64 {
+    pub(crate) fn bytes_behind(&self, index: Index) -> u64 {
         self.entries.back().map_or(self.start, |last| last.end) - self.bytes_up_to(index)
     }
 
@@ -211,7 +211,7 @@ impl Log {
 
     /// Searches backwards from `index` for an entry whose term is at most `term`, and returns its
     /// index. Does not search further back than the last entry that was dropped from memory.
-    pub fn last_up_to_term(&self, index: Index, term: Term) -> Index {
+    pub(crate) fn last_up_to_term(&self, index: Index, term: Term) -> Index {
         let mut at = index.min(self.last().index);
         while at > self.base.index && self.term_at(at).is_some_and(|t| t > term) {
             at = at.previous();

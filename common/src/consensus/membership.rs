@@ -156,7 +156,7 @@ impl Raft {
 
     /// Whether this node is a new leader that still expects the first answer from a connected
     /// voter. False once it has led for an election timeout.
-    pub fn is_yet_to_hear(&self, now: Time) -> bool {
+    pub(crate) fn is_yet_to_hear(&self, now: Time) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let is_unheard = |voter: NodeId| {
             self.peers.contains_key(&voter)

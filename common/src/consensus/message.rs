@@ -205,9 +205,6 @@ pub struct Append {
     /// It tells a receiver with a full disk what to do with `entries`. If true, it rejects them,
     /// because a majority exists without it. If false, the commit may depend on this receiver, so
     /// it stores those that fit into its emergency disk reserve.
-    ///
-    /// Don't rename this field or [`Appended::room`]: they are released API, and Rust has no
-    /// aliases for fields.
     pub has_space: bool,
 }
 

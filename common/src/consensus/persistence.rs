@@ -107,7 +107,8 @@ impl Raft {
     }
 
     /// The index of the last entry that is synced to this node's disk.
-    pub fn durable_index(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn durable_index(&self) -> u64 {
         self.durable.0
     }
 

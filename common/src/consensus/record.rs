@@ -43,7 +43,7 @@ impl Record {
     /// Returns a copy of this record without its log entries. Before the record is deleted from the
     /// write-ahead log, this copy must be written, so that the term, vote and commit index are not
     /// lost.
-    pub fn without_tail(&self) -> Self {
+    pub(crate) fn without_tail(&self) -> Self {
         let Self { term, voted_for, commit_index, tail: _ } = *self;
         Self { term, voted_for, commit_index, tail: None }
     }

@@ -81,7 +81,7 @@ impl Raft {
 
     /// Makes the leader send its commit index and entries at once if `member` lacks them, instead
     /// of delaying them for batching. Call it when a client of `member` is waiting for them.
-    pub fn tell_commit(&mut self, member: NodeId) {
+    pub(crate) fn tell_commit(&mut self, member: NodeId) {
         let commit = self.commit_index;
         if let RaftRole::Leader(leader) = &self.role
             && leader

@@ -56,7 +56,7 @@
 //! # Invariants
 //!
 //! - No version is used twice.
-//! - Stores that have merged the same writes are equal ([`store::Store::merge`]).
+//! - Stores that have merged the same writes are equal ([`Store::merge`]).
 //! - A node that is not ready answers no requests for keys.
 //! - A synced node has at least what its donor had when the session began.
 //! - Members that all reach each other have equal copies once faults and writes have ended.

@@ -376,7 +376,7 @@ impl Causal {
 
     /// Sets the cluster's members. A write that waited for a removed member may then have enough
     /// acknowledgements; the next flush answers its client.
-    pub fn set_members<'a>(
+    pub(crate) fn set_members<'a>(
         &mut self,
         members: impl Iterator<Item = (NodeId, &'a NodeName)> + Clone,
     ) {
@@ -401,13 +401,13 @@ impl Causal {
     }
 
     /// Sets whether any client watches keys. Only then are applied writes reported as changes.
-    pub fn set_watched(&mut self, is_watched: bool) {
+    pub(crate) fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }
 
     /// Returns the keys that state transfers have changed since the last call. A transfer reports
     /// no changes of its own, so the caller must notify the watches of these keys.
-    pub fn take_jump(&mut self) -> Vec<Key> {
+    pub(crate) fn take_jump(&mut self) -> Vec<Key> {
         self.transfers.take_changed_keys()
     }
 }

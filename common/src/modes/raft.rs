@@ -345,7 +345,7 @@ impl RaftMode {
     /// Returns the open mode change, if this node must now report whether it holds affected keys.
     /// It does so only once the change's commit is on disk, so that the node refuses writes to
     /// those keys even after a restart.
-    pub fn change_to_answer(&self) -> Option<&ModeChange> {
+    pub(crate) fn change_to_answer(&self) -> Option<&ModeChange> {
         let node = self.replica.config().node;
         let is_due = |at| self.replica.now().since(at) >= HOLDS_REPORT_INTERVAL;
         self.replica.state().modes.open_change().filter(|change| {
@@ -356,7 +356,7 @@ impl RaftMode {
     }
 
     /// Reports to the leader whether this node holds keys that the mode change `change` affects.
-    pub fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
+    pub(crate) fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
         self.holds_reported_at = Some(self.replica.now());
         let holds = Command::Holds { change, node: self.replica.config().node, has_keys };
         self.submit_own(&holds, effects);

@@ -135,7 +135,7 @@ impl Node {
     /// Handles a peer's report of when the last backup was stored, and keeps it if it is newer than
     /// the known one. A node with a Raft log ignores the report, because it learns of backups from
     /// the log.
-    pub fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
+    pub(crate) fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
         if self.raft_mode.is_none()
             && self.known_backup.is_none_or(|(_, known)| known.clock < last.clock)
         {

@@ -117,7 +117,7 @@ impl From<RaftEvent> for Event {
 impl Event {
     /// Whether the event reports a completed disk sync, and so must not be emitted before that
     /// sync.
-    pub fn tells_of_disk(&self) -> bool {
+    pub(crate) fn tells_of_disk(&self) -> bool {
         matches!(self, Self::Raft(RaftEvent::Sync { .. }))
     }
 }

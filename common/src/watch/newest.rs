@@ -191,14 +191,14 @@ impl UnsentWatchKeyQueue {
 
 impl Watches {
     /// Makes a watch get all existing keys of `mode` first, and only then their changes.
-    pub fn begin_with_state(&mut self, request: RequestId, mode: Mode) {
+    pub(crate) fn begin_with_state(&mut self, request: RequestId, mode: Mode) {
         self.live.entry(mode).or_default().remove(request, &self.all[&request]);
         let unsent = self.unsent.entry(mode).or_default();
         unsent.backlogs.insert(request, WatchBacklog::State(None, unsent.end()));
     }
 
     /// Extends a watch to further `modes`, after the mode of some of its keys has changed.
-    pub fn widen(&mut self, request: RequestId, modes: &[Mode]) {
+    pub(crate) fn widen(&mut self, request: RequestId, modes: &[Mode]) {
         for mode in modes {
             let Some(open) = self.all.get_mut(&request) else { return };
             if !open.watch.modes.contains(mode) {
@@ -221,7 +221,7 @@ impl Watches {
     /// revision.
     ///
     /// Returns the watches that can't continue, because the queue of changed keys has overflowed.
-    pub fn tell_newest<H: Holder>(
+    pub(crate) fn tell_newest<H: Holder>(
         &mut self,
         connection: u64,
         (holder, revision): (&H, u64),

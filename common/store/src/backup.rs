@@ -164,7 +164,8 @@ impl Contents {
     /// # Errors
     ///
     /// Fails if writing to `out` fails.
-    pub fn write_changes(
+    #[cfg(test)]
+    pub(crate) fn write_changes(
         &self,
         since: u64,
         then: Option<&Self>,

@@ -174,7 +174,7 @@ impl Store {
     }
 
     /// The keys whose entries differ from those in an earlier clone.
-    pub fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
+    pub(crate) fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
@@ -183,7 +183,7 @@ impl Store {
     ///
     /// A key may have been overwritten, or its tombstone garbage-collected. The result can be
     /// `false` if the node has cleared its store to restart its initial sync.
-    pub fn has_all_of(&self, earlier: &Self) -> bool {
+    pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
         self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
             (Some(now), Some(then)) => now.version > then.version,
             (None, Some(then)) => then.version.clock <= self.dropped_through,

@@ -91,7 +91,7 @@ impl Operation {
     }
 
     /// Returns the value that a successful get found; `None` in all other cases.
-    pub fn value_seen(&self) -> Option<&str> {
+    pub(crate) fn value_seen(&self) -> Option<&str> {
         match &self.answer()?.observed {
             Observed::Got(value) => value.as_deref(),
             Observed::Stored | Observed::Deleted { .. } => None,

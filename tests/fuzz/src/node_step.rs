@@ -272,7 +272,11 @@ fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
         // Of a liar, the last of all numbers.
         heartbeat: Duration::from_secs(u64::MAX * u64::from(kind >> 7)),
         clock: u64::MAX * u64::from(kind >> 7),
-..Hello::new(NodeId(peer), format!("n{peer}").parse().expect("a name"), format!("n{peer}:7101"))
+        ..Hello::new(
+            NodeId(peer),
+            format!("n{peer}").parse().expect("a name"),
+            format!("n{peer}:7101"),
+        )
     }
 }
 

@@ -14,7 +14,7 @@ use crate::modes::causal::replication::peer::CausalPeer;
 impl Causal {
     /// Fails until this node has a complete state, because an incomplete one is never served (S8 in
     /// `spec/PROPERTIES.md`).
-    pub fn check_ready(&self) -> Result<(), Failure> {
+    pub(crate) fn check_ready(&self) -> Result<(), Failure> {
         if self.ready {
             return Ok(());
         }
@@ -52,7 +52,7 @@ impl Causal {
     }
 
     /// Reports the failure detector's view of `member`; `None` if the member is not monitored yet.
-    pub fn suspicion_of(&self, now: Time, member: NodeId) -> Option<Suspicion> {
+    pub(crate) fn suspicion_of(&self, now: Time, member: NodeId) -> Option<Suspicion> {
         let detector = self.heartbeats.detector(member)?;
         let since = detector.since().map(|since| now.since(since));
         let hears_us = self.peers.get(&member).and_then(CausalPeer::hears_us);

@@ -23,7 +23,7 @@ impl RaftMode {
     /// # Errors
     ///
     /// The node is too old for the cluster's version, was removed, or has diverged from the others.
-    pub fn check_standing(&self) -> Result<(), Failure> {
+    pub(crate) fn check_standing(&self) -> Result<(), Failure> {
         self.replica.check_standing()
     }
 
@@ -33,7 +33,7 @@ impl RaftMode {
     }
 
     /// Returns the failure for a read while this node has not received the cluster's state yet.
-    pub fn no_state(&self) -> Failure {
+    pub(crate) fn no_state(&self) -> Failure {
         self.replica.no_state()
     }
 
@@ -45,7 +45,7 @@ impl RaftMode {
     }
 
     /// Returns the rows of the mode table, which assigns a replication mode to each key prefix.
-    pub fn mode_rows(&self) -> Arc<[ModeRow]> {
+    pub(crate) fn mode_rows(&self) -> Arc<[ModeRow]> {
         self.state().modes.to_rows()
     }
 

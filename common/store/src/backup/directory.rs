@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use distdb_protocol::time::{millis, show_unix_ms};
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
 use crate::backup::retention::{self, ClockReadings};
 
 /// Identifies a full backup and the changes after it, by the revision and time of that backup.
@@ -166,17 +167,6 @@ impl BackupChainProgress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keep(Vec<(Duration, Duration)>);
 
-/// Which files of a chain the retention policy no longer needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Surplus {
-    /// The incremental backups, but not the full backup before them.
-    ///
-    /// No code produces this variant. A state that must be kept may exist only in the incremental
-    /// backups, so they are deleted only together with the full backup.
-    Changes,
-    All,
-}
-
 impl FromStr for Keep {
     type Err = &'static str;
 
@@ -201,11 +191,12 @@ impl Keep {
     /// Returns the backup chains that the retention policy no longer needs, oldest first. A chain
     /// (a full backup and its later changes) begins to age only when the next chain starts. So the
     /// newest chain is always kept.
-    pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
+    #[cfg(test)]
+    pub(crate) fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<Chain> {
         let starts: Vec<_> =
             chains.iter().map(|chain| ClockReadings::new(chain.unix_ms, None)).collect();
         let surplus = retention::surplus(self, &starts, ClockReadings::new(now_ms, None));
-        surplus.into_iter().map(|at| (chains[at], Surplus::All)).collect()
+        surplus.into_iter().map(|at| chains[at]).collect()
     }
 
     /// The policy as `(age, interval)` pairs. Each means: keep one state per `interval`, until it

@@ -350,7 +350,8 @@ impl<R: Read> Reader<R> {
     /// # Errors
     ///
     /// Fails if that backup is unreadable, truncated or damaged.
-    pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
+    #[cfg(test)]
+    pub(crate) fn skim(&mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.skim_summary()?.map(|summary| summary.head))
     }
 

@@ -14,7 +14,7 @@ use distdb_protocol::ops::request::Call;
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::millis;
 
-use super::directory::{Chain, Keep, Surplus};
+use super::directory::{Chain, Keep};
 use super::format::{BackupError, Reader};
 use super::*;
 use crate::causal::hybrid::Timestamp;
@@ -251,7 +251,7 @@ fn old_backups_are_thinned_and_the_newest_stays() {
     for hour in 0..24 * 40 {
         chains.push(Chain { revision: hour, unix_ms: hours(hour) });
         let surplus = keep.surplus(&chains, hours(hour));
-        chains.retain(|chain| !surplus.contains(&(*chain, Surplus::All)));
+        chains.retain(|chain| !surplus.contains(chain));
     }
     let (old, recent) = chains.split_at(chains.len() - 26);
     assert!(recent.iter().map(|chain| chain.revision).eq(24 * 40 - 26..24 * 40));

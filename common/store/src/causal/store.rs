@@ -170,7 +170,7 @@ impl Store {
     }
 
     /// The keys whose versions differ from those in an earlier clone.
-    pub fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
+    pub(crate) fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
         self.keys.differing(&earlier.keys).into_iter()
     }
 

@@ -47,7 +47,7 @@ const CHANGE_BYTES: u64 = 256;
 /// If a change's timestamp is more than this many ms before the previous change's, the wall clock
 /// is reported as having been set back. Smaller steps are normal clock skew between successive
 /// leaders.
-pub const SET_BACK_MS_MAX: u64 = 10_000;
+pub(crate) const SET_BACK_MS_MAX: u64 = 10_000;
 
 /// Who made a change, and when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,7 +235,7 @@ impl History {
     ///
     /// A restore makes the revision jump ahead. A client may still know a skipped revision from
     /// before the restore, but that revision's changes are lost.
-    pub fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
+    pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
         let is_gap =
             |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
         // Fast path: a restore skips many revisions. If the whole history spans fewer, it has no
@@ -341,12 +341,12 @@ impl History {
     }
 
     /// Returns the changes after `revision` that are still in memory, even if they are compacted.
-    pub fn unswept_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
+    pub(crate) fn unswept_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
         self.events.focus().narrow(self.position(revision + 1)..).into_iter()
     }
 
     /// The wall-clock time of the last change at or before `revision`, if that is still in memory.
-    pub fn time_at(&self, revision: u64) -> Option<u64> {
+    pub(crate) fn time_at(&self, revision: u64) -> Option<u64> {
         let last = self.position(revision + 1).checked_sub(1)?;
         self.events.get(last).map(|event| event.author.unix_ms)
     }
@@ -596,7 +596,11 @@ impl Event {
 
 /// Detects a clock that was set back between two consecutive changes, made at `first_ms` and
 /// `second_ms`. `revision` is that of the second change.
-pub fn set_back_between(first_ms: u64, second_ms: u64, revision: u64) -> Option<ClockSetBack> {
+pub(crate) fn set_back_between(
+    first_ms: u64,
+    second_ms: u64,
+    revision: u64,
+) -> Option<ClockSetBack> {
     let by_ms = first_ms.saturating_sub(second_ms);
     (by_ms > SET_BACK_MS_MAX).then(|| ClockSetBack::from_fields(revision, by_ms))
 }

@@ -181,7 +181,7 @@ impl Journal {
 
     /// Returns the key changes after `revision` for a continuous backup, or `None` if the journal
     /// has not kept all of them.
-    pub fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
+    pub(crate) fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
         let backlog = self.backlog.as_ref().filter(|backlog| backlog.after <= revision)?;
         Some(backlog.changes.iter().skip_while(move |change| change.revision <= revision))
     }

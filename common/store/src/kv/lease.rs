@@ -16,7 +16,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 /// The most leases that can exist at the same time.
-pub const LEASES_MAX: usize = 1_000_000;
+pub(crate) const LEASES_MAX: usize = 1_000_000;
 
 /// Estimates for memory accounting: `LEASE_BYTES` for each lease, and `MEMBER_BYTES` for each key
 /// or lock that is attached to a lease.
@@ -141,7 +141,7 @@ impl Row {
     }
 
     /// Returns this lease with `owner` as the user that it belongs to.
-    pub fn owned_by(self, owner: Option<Actor>) -> Self {
+    pub(crate) fn owned_by(self, owner: Option<Actor>) -> Self {
         Self { owner, ..self }
     }
 }
@@ -206,7 +206,7 @@ impl Leases {
     /// Renews a lease, and lets its later renewals bypass the Raft log (an *unlogged* lease).
     /// `index` is the log entry that is being applied. Returns the lease's TTL, or `None` if the
     /// lease does not exist.
-    pub fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
+    pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }
 
@@ -235,7 +235,7 @@ impl Leases {
     }
 
     /// Returns the lease with the earliest expiry, if it has expired by `now_ms`.
-    pub fn first_due(&self, now_ms: u64) -> Option<LeaseId> {
+    pub(crate) fn first_due(&self, now_ms: u64) -> Option<LeaseId> {
         self.by_end.get_min().filter(|(ends_ms, _)| *ends_ms <= now_ms).map(|(_, id)| *id)
     }
 
@@ -321,7 +321,7 @@ impl Leases {
 
     /// Forgets which leases the last log entry changed (see [`Self::changes`]). Called before each
     /// log entry is applied.
-    pub fn forget_changes(&mut self) {
+    pub(crate) fn forget_changes(&mut self) {
         self.replaced.0.clear();
     }
 

@@ -30,7 +30,7 @@ const IDLE_MAX: usize = 16_384;
 const CLAIM_BYTES: u64 = 256;
 
 /// The most claims, granted or waiting, that one lock can have.
-pub const CLAIMS_MAX: usize = 10_000;
+pub(crate) const CLAIMS_MAX: usize = 10_000;
 
 /// A client's request for a lock, which is either granted or waiting in the lock's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +135,7 @@ impl Locks {
     }
 
     /// The approximate size of all unclaimed locks, in bytes.
-    pub fn idle_bytes(&self) -> u64 {
+    pub(crate) fn idle_bytes(&self) -> u64 {
         self.idle.len() as u64 * CLAIM_BYTES
     }
 

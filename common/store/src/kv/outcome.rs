@@ -268,7 +268,7 @@ impl Outcome {
 
     /// Whether this outcome only says "already executed, but the result is gone". Results are
     /// cached to answer retries, and are replaced by this placeholder when memory is short.
-    pub fn is_untold(&self) -> bool {
+    pub(crate) fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))
     }
 
@@ -285,17 +285,17 @@ impl Outcome {
 /// transaction would take many times as much memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Outcome", into = "Outcome")]
-pub struct Remembered(Box<[u8]>);
+pub(crate) struct Remembered(Box<[u8]>);
 
 impl Remembered {
     /// The approximate size of the outcome, in bytes.
-    pub fn weight(&self) -> u64 {
+    pub(crate) fn weight(&self) -> u64 {
         const BASE: u64 = 48;
         BASE + self.0.len() as u64
     }
 
     /// Decodes the stored bytes into the outcome with which a retry is answered.
-    pub fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> Outcome {
         postcard::from_bytes(&self.0).expect("it was made of an outcome")
     }
 }

@@ -19,7 +19,7 @@ pub const PAGE_ITEMS_MAX: usize = 10_000;
 pub const PAGE_BYTES_MAX: usize = 96 * 1024;
 
 /// The JSON overhead of one item beyond its key and value: field names and numbers.
-pub const ITEM_LINE_BYTES: usize = 192;
+pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
 /// A soft limit on the JSON size of one page of a `list` reply, in bytes. It is the sum of two
 /// worst cases: fully escaped keys and values, and the field names of the maximum number of items.
@@ -54,7 +54,7 @@ impl From<Row<'_>> for Item {
 impl Row<'_> {
     /// Converts the row into an item of a reply, which has the value only if `with_value` is set.
     #[inline]
-    pub fn into_item(self, with_value: bool) -> Item {
+    pub(crate) fn into_item(self, with_value: bool) -> Item {
         let Row { key, value, create_revision, mod_revision, version, lease } = self;
         let value = with_value.then_some(value);
         Item { lease, ..Item::new(key.clone(), value, create_revision, mod_revision, version) }

@@ -225,7 +225,7 @@ impl Sessions {
     }
 
     /// Removes at most `count` expired clients.
-    pub fn forget_clients(&mut self, count: usize) {
+    pub(crate) fn forget_clients(&mut self, count: usize) {
         for _ in 0..count {
             let Some((used, client)) = self.by_use.get_min().copied() else { return };
             if self.sessions[&client].expires_at() > self.now_ms {

@@ -394,7 +394,7 @@ impl State {
 
     /// Returns the revision to compact to, so that history keeps only the changes of the last
     /// `age_ms`. `log_ms` is the current time on the clock in Raft's log entries.
-    pub fn first_within(&self, log_ms: u64, age_ms: u64) -> u64 {
+    pub(crate) fn first_within(&self, log_ms: u64, age_ms: u64) -> u64 {
         self.history.first_since(log_ms.saturating_sub(age_ms)).min(self.revision)
     }
 

@@ -138,7 +138,7 @@ impl Causal {
     }
 
     /// Lists one page of `range`, with only the keys for which `counts` is true.
-    pub fn list_where(&self, range: &Range, counts: impl Fn(&Key) -> bool) -> List {
+    pub(crate) fn list_where(&self, range: &Range, counts: impl Fn(&Key) -> bool) -> List {
         let keys = self.store.from(&range.prefix, range.start.as_deref());
         let keys = keys.filter(|(key, _)| counts(key));
         page(range, keys.map(|(key, versions)| row(key, &self.resolver_of(key).view(versions))))
@@ -202,7 +202,7 @@ impl Causal {
 
     /// Updates this node's copy of the table that assigns each key prefix its replication mode. The
     /// table is stored in Raft, and `revision` is its revision there.
-    pub fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
+    pub(crate) fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
         if self.modes.digest() != modes.digest() {
             self.modes = modes.clone();
             self.modes_revision = revision;

@@ -335,7 +335,7 @@ impl Causal {
     }
 
     /// Counts the writes that this node has and that `member` has not acknowledged.
-    pub fn lag_of(&self, member: NodeId) -> u64 {
+    pub(crate) fn lag_of(&self, member: NodeId) -> u64 {
         let known = self.member_clocks.get(&member);
         let had = |dot: Dot| known.map_or(0, |known| known.get(dot.node)).min(dot.counter);
         self.clock.iter().map(|dot| dot.counter - had(dot)).sum()

@@ -80,7 +80,7 @@ impl Agents {
     /// Creates the agent table of a cluster that is restored from a backup. All `agents` are
     /// recorded as having to enrol again. `log_ms` is the time of the restore, by the clock of the
     /// Raft log.
-    pub fn awaiting(agents: &[BackedUpAgent], log_ms: u64) -> Self {
+    pub(crate) fn awaiting(agents: &[BackedUpAgent], log_ms: u64) -> Self {
         let row = |agent: &BackedUpAgent| {
             (agent.name.clone(), AwaitedAgent::new(agent.role.clone(), log_ms, agent.absence_ms))
         };
@@ -90,7 +90,7 @@ impl Agents {
     /// Returns the agents to write to a backup. These are all enrolled agents that have not
     /// expired. If this cluster was itself restored from a backup, agents that are still reported
     /// as missing are included too.
-    pub fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
+    pub(crate) fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
         let enrolled = self.enrolled.iter().filter(|(_, agent)| agent.remaining_ms(now) > 0);
         let enrolled = enrolled.map(|(name, agent)| (name, &agent.role, agent.absence_ms));
         let awaited = self.awaited.iter().filter(|(_, agent)| agent.is_reported(now));

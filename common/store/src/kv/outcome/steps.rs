@@ -65,14 +65,14 @@ impl StepOutcome {
 
 impl Rows {
     /// Replaces each value by an empty one, and keeps the keys and their metadata.
-    pub fn drop_values(&mut self) {
+    pub(crate) fn drop_values(&mut self) {
         for (_, item) in &mut self.items {
             *item = Item::new(Head::clone(item), &[]);
         }
     }
 
     /// Converts the rows into the page that the client gets, without values if `keys_only` is set.
-    pub fn into_page(self) -> Page {
+    pub(crate) fn into_page(self) -> Page {
         let Self { items, keys_only, count, more, cut, revision } = self;
         let items = items.iter().map(|(key, item)| item.row(key).into_item(!keys_only)).collect();
         Page::from_fields(items, count, more, cut, revision, None, None)
