@@ -36,17 +36,19 @@ prepare() {
         run --separate-stderr ctl batch <<<$'put before 1\n'"$start"$'\ndelete keep\nend'
         [[ $status != 0 && ${#lines[@]} = 2 && $stderr == *'line 2: '*'no later line was run'* ]]
     done
-    expect 65 ctl batch <<<$'put k \'K\xf6ln\ndelete keep\'\njump \'\ndelete keep\'\n{"op"\nget keep'
-    [[ ${#lines[@]} = 4 && ${lines[0]} == *'line 1: it is not UTF-8'* && ${lines[3]} == $'ok\t1' ]]
+    expect 2 ctl batch <<<$'jump \'\ndelete keep\'\n{"op"\nget keep'
+    [[ ${#lines[@]} = 3 && ${lines[2]} == $'ok\t1' ]]
+    expect 65 ctl batch <<<$'get keep\nput k \'K\xf6ln\ndelete keep\'\nget keep'
+    [[ $output == $'ok\t1' && $stderr == *'line 2 is not UTF-8'* ]]
 }
 
 @test "the longest value fits however it is quoted, and a longer one does not run" {
     { printf "put k \$'" && yes '\001' | head -n 1048576 | tr -d '\n' && echo "'"; } >commands
-    { printf "put k '" && head -c 1572864 /dev/zero && printf "\ndelete keep'\n"; } >>commands
+    { printf "put k '" && head -c 1572864 /dev/zero | tr '\0' x && printf "\ndelete keep'\n"; } >>commands
     expect 65 ctl batch -f commands
     [[ ${#lines[@]} = 2 && ${lines[1]} == *too_large* ]]
     [ "$(ctl get k -o raw | wc -c)" = 1048576 ]
-    expect 65 ctl batch < <(printf "put k '\n" && head -c 17M /dev/zero && printf "\ndelete keep'\n")
+    expect 65 ctl batch < <(printf "put k '\n" && head -c 17M /dev/zero | tr '\0' x && printf "\ndelete keep'\n")
     [[ $stderr == *'line 1: '*'16 MiB'* ]]
     holds node1 keep 1
 }

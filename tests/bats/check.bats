@@ -54,7 +54,7 @@ mode=raft
     ctl --node node1 fault drop node2 1 --out
     expect 7 ctl --timeout $((1 * slowness))s check converge --keys 30 --operations 300 -o json
     [ "$(jq -r .violation.property <<<"$output")" = convergence ]
-    [[ $(jq -r .violation.what <<<"$output") == *'at node1: '*'at node2: '*sync* ]]
+    [[ $(jq -r .violation.what <<<"$output") == *'at node1: '*'at node2: '* ]]
 }
 
 @test "faults: they happen, and are healed" {

@@ -16,7 +16,7 @@ mode=raft
     [[ $stderr == *'role:web lacks the right read'* ]]
 }
 
-@test "finalize warns of the longer history only if it passes cluster version 3" {
+@test "the automatic raise warns of the longer history only if it passes cluster version 3" {
     for pair in ff1e7f8f=1 4c3e4c07=0 6d322d33=0; do
         mkdir "$dir/$pair"
         cd "$dir/$pair"
@@ -24,9 +24,9 @@ mode=raft
         data_dir=$PWD/data-node1 start_node node1 --moved
         data_dir=$PWD/data-node2 start_node node2 --moved --join "$(address node1)"
         wait_for node1 members=2
-        eventually ctl --node node1 upgrade finalize >finalized 2>warnings
-        grep 'is now at version' finalized
-        [ "$(grep -c '30 days' warnings)" = "${pair#*=}" ]
+        eventually ctl --node node1 put raised yes
+        [ "$(grep -c '30 days' "$dir/node1.log")" = "${pair#*=}" ]
+        : >"$dir/node1.log"
         for node in node1 node2; do kill_node $node; done
     done
 }

@@ -28,7 +28,7 @@ saved() {
         [[ -z $output && $stderr == *'line 1 contains NUL'*iconv* ]]
     done
     ctl call get "$(saved UTF-8 '{"key":"UTF-8/a"}')" | grep -q Köln
-    expect 66 ctl batch -f <(printf '\xff\xfeg\0e')
+    expect 65 ctl batch -f <(printf '\xff\xfeg\0e')
     [[ $stderr == *UTF-16* ]]
 }
 

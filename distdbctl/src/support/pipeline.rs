@@ -24,6 +24,7 @@ use std::time::Duration;
 use distdb_client::raw::{Channel, PipelinedRequestWriter};
 use distdb_input::text::Decoder;
 use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
 use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
@@ -72,6 +73,9 @@ pub(crate) fn open(path: Option<&Path>) -> Result<PipelineInput, CliError> {
 }
 
 pub(crate) fn unreadable(error: &io::Error) -> CliError {
+    if error.kind() == io::ErrorKind::InvalidData {
+        return Failure::bad_request(error.to_string()).into();
+    }
     CliError::new(LocalErrorCode::Input, format!("can't read the input: {error}"))
 }
 

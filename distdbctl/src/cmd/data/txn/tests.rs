@@ -200,7 +200,7 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("delete --prefix /", (1, 17), "--start / --end 0"),
         ("put a x # y; put z 1", (1, 9), "comment"),
         ("\n\ndel s\n", (2, 1), "else branch"),
-        ("list # ; list a/", (0, 5), "hides an operation"),
+        ("list # ; list a/", (1, 6), "hides an operation"),
         ("incr n much", (1, 8), "a number"),
         ("if a & b then", (1, 6), "&"),
         ("value(\"a\") = \"1\"\nput a 2", (2, 1), "an empty line"),
