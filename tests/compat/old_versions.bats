@@ -3,21 +3,21 @@
 # DISTDB_RELEASED_BIN, runs them at their old versions, and this tree raises them.
 
 load ../bats/common
-load latest
 load rolling
 load versions
 
 # Runs a function on the unpacked data of each release before cluster version 5, with its cluster
 # version in $version.
 for_each_old_version() {
-    local release version=0 node
-    for release in $(head -n 4 "$compat/releases/commits"); do
+    local release version=0 node releases=$root/tests/compat/releases
+    for release in $(head -n 4 "$releases/commits"); do
         echo "cluster version $((version += 1))"
-        tar --extract --gzip --no-same-owner --file "$compat/releases/$release/data.tar.gz"
+        tar --extract --gzip --no-same-owner --file "$releases/$release/data.tar.gz"
         "$1"
         for node in "${!pids[@]}"; do kill_node "$node"; done
         rm -rf data-* enough confirmed-* "${DISTDB_RUNTIME_DIR:?}"/*
     done
+    [ $version = 4 ]
 }
 
 # start_old MEMBERS: the two recorded members and new ones, with three voters, led by node1.
