@@ -54,3 +54,13 @@ saved() {
     done
     wait_for node1 members=3
 }
+
+@test "import names the right tool for a backup and a compressed file" {
+    start_single
+    ctl put k v
+    ctl backup saved
+    expect 65 ctl import saved
+    [[ $stderr == *'distdbd --restore'* ]]
+    expect 65 ctl import <(ctl export '' | gzip)
+    [[ $stderr == *zcat* ]]
+}

@@ -10,6 +10,11 @@ const EXPECTED: &str = "expected a size such as 4096, 64K, 256M or 1.5G";
 ///
 /// Returns a message for the user that says which forms are accepted.
 pub fn read(text: &str) -> Result<u64, String> {
+    // The library skips white space between digits, and would read `1 5G` as `15G`.
+    let mut later_words = text.split_whitespace().skip(1);
+    if later_words.any(|word| !word.starts_with(char::is_alphabetic)) {
+        return Err(EXPECTED.to_owned());
+    }
     let binary = parse_size::Config::new().with_binary();
     binary.parse_size(text.trim()).map_err(|_| EXPECTED.to_owned())
 }
@@ -43,7 +48,9 @@ mod tests {
     #[test]
     fn what_is_unclear_is_refused() {
         let bad = ["", "K", ".K", "-1", "1,5G", "2,048M", "1.2.3K", "2X", "2 gigabytes"];
-        for text in bad.into_iter().chain(["2Mbit", "50%", "99999999999999999999M"]) {
+        for text in
+            bad.into_iter().chain(["2Mbit", "50%", "1 5G", "1 .5G", "99999999999999999999M"])
+        {
             assert!(read(text).is_err(), "{text:?}");
         }
     }

@@ -119,11 +119,12 @@ pub fn read_to_string(input: impl Read, bytes_max: u64) -> io::Result<String> {
 ///
 /// # Errors
 ///
-/// As for [`read_to_string`], if the input has a byte order mark or contains NUL.
+/// As for [`read_to_string`], if the input has the mark of UTF-16 or contains NUL.
 pub fn read(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let bytes = read_up_to(input, bytes_max)?;
-    if Encoding::for_bom(&bytes).is_none() && !bytes.contains(&0) {
-        return Ok(bytes);
+    let (encoding, mark_bytes) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
+    if encoding == UTF_8 && !bytes.contains(&0) {
+        return Ok(bytes[mark_bytes..].to_vec());
     }
     read_up_to(Decoder::new(&*bytes), u64::MAX)
 }
@@ -137,8 +138,8 @@ fn read_up_to(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-const NUL_HINT: &str = "if it is UTF-32, or UTF-16 without a byte order mark, convert it, as in: \
-                        iconv -f UTF-16LE -t UTF-8";
+const NUL_HINT: &str = "if it is UTF-32, or UTF-16 without a byte order mark, convert it with \
+                        iconv -f UTF-32 -t UTF-8, or iconv -f UTF-16LE -t UTF-8";
 
 /// The advice for error messages about text that is not UTF-8.
 pub const CONVERT_HINT: &str = "save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8";
@@ -185,6 +186,7 @@ mod tests {
     fn other_encodings_pass_unchanged_where_that_is_wanted() {
         for bytes in [&b""[..], b"x", b"\xef\xbb", b"\xff", b"K\xf6ln\r\n"] {
             assert_eq!(read(bytes, 99).unwrap(), bytes);
+            assert_eq!(read(&*[MARK.as_bytes(), bytes].concat(), 99).unwrap(), bytes);
         }
     }
 

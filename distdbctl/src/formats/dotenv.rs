@@ -11,7 +11,6 @@ mod variables;
 use std::path::Path;
 
 use distdb_input::text;
-use distdb_store::backup::format::MAGIC;
 
 use crate::formats::dotenv::value::DotenvValue;
 use crate::formats::dotenv::variables::DotenvVariables;
@@ -115,11 +114,7 @@ fn assignment<'a>(
 /// Builds the error for input that is in no supported format. The hint depends on what the input
 /// looks like.
 fn unknown_format(text: &[u8], line: u64) -> CliError {
-    let hint = if text.starts_with(&MAGIC[..]) {
-        "this is a backup; distdbd --restore reads it"
-    } else if text.starts_with(b"\x1f\x8b") {
-        "it is compressed; run zcat FILE | distdbctl import"
-    } else if matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..] | [b'`', b'`', ..]) {
+    let hint = if matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..] | [b'`', b'`', ..]) {
         "remove the comments or code fences around JSON; a .env file has no [sections]"
     } else if first_line(text).trim_ascii().contains(&b'\t') {
         "the text output of list can't be imported; use distdbctl list -o json, or export"

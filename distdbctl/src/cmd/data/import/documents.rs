@@ -1,7 +1,7 @@
 //! Splits the input into documents: JSON objects and arrays, however they are spread over lines. An
 //! input that does not begin with one is a single document.
 
-use std::io::BufRead;
+use std::io::{self, BufRead};
 
 use distdb_input::text::MARK;
 
@@ -32,6 +32,9 @@ pub(super) enum DocumentSplitOutcome {
     End,
 }
 
+const BINARY_HINT: &str = "if it is compressed, run zcat FILE | distdbctl import; if it is a \
+    backup, distdbd --restore reads it";
+
 impl ImportDocumentSplitter {
     /// Creates a splitter. With `is_text`, the input is never treated as JSON, whatever it begins
     /// with.
@@ -48,7 +51,12 @@ impl ImportDocumentSplitter {
     /// complete. If the input ends inside a document, that part is returned, so that the parser
     /// reports it.
     pub(super) fn next(&mut self) -> Result<DocumentSplitOutcome, CliError> {
-        let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
+        let text = self.input.fill_buf().map_err(|error| {
+            let may_be_binary =
+                error.kind() == io::ErrorKind::InvalidData && self.is_json != Some(true);
+            let error = pipeline::unreadable(&error);
+            if may_be_binary { error.with_hint(BINARY_HINT) } else { error }
+        })?;
         if text.is_empty() {
             return Ok(self
                 .open
