@@ -225,6 +225,8 @@ pub(crate) fn core(
         is_traced: args.trace.is_some(),
         policy,
     };
+    let gossiped = found.identity.as_ref().filter(|identity| !identity.mode.has_log());
+    let gossiped = gossiped.map(|identity| identity.broadcast.members.version());
     let node = Node::replay(config, found, storage).map_err(|error| {
         let is_unread = matches!(error, ReplayError::Storage(_));
         let what =
@@ -238,8 +240,8 @@ pub(crate) fn core(
              newer distdbd"
         )));
     }
-    if let Some(version @ 1..PROTOCOL_MIN) = node.raft().map(Raft::version) {
-        log_raise(version, args);
+    if let Some(version @ 1..PROTOCOL_MIN) = node.raft().map(Raft::version).or(gossiped) {
+        log_raise(version, node.raft().is_some() && args.history_age.is_none());
     }
     if node.cluster().is_some() && node.raft().is_none() && has_profile {
         tracing::warn!(
@@ -250,12 +252,12 @@ pub(crate) fn core(
 }
 
 /// Logs what the raise of the old cluster version `version` changes, because nobody requests it.
-fn log_raise(version: u32, args: &DaemonArgs) {
+fn log_raise(version: u32, has_default_history: bool) {
     tracing::warn!(
         "the cluster is at version {version}, and will be raised to {PROTOCOL_MIN}; after that, no \
          release before 0.7.0 can run it"
     );
-    if version < 3 && args.history_age.is_none() {
+    if version < 3 && has_default_history {
         tracing::warn!(
             "history, with any deleted secrets, is now kept for 30 days instead of one hour; see \
              --history-age"
