@@ -1,8 +1,8 @@
 //! Keys. A *text key* is one line of text, so it fits into one cell of a table or one line of a
 //! list. Any other key is a *binary key*, as etcd's clients store them.
 //!
-//! Binary keys exist only in raft mode. Older clients can't parse them,
-//! so an answer contains a binary key only if the request names that key or gives a range in bytes.
+//! Binary keys exist only in raft mode. A client that expects text can't parse them, so an answer
+//! contains a binary key only if the request names that key or gives a range in bytes.
 
 mod encoding;
 

@@ -1,6 +1,6 @@
 //! Failure detection whose cost for an idle node does not depend on the number of members. It
 //! follows SWIM (Das, Gupta, Motivala 2002) and Lifeguard (Dadgar, Phillips, Currey 2018), and
-//! replaces the heartbeats between all pairs from cluster version 2 on, above three members.
+//! replaces the heartbeats between all pairs above three members.
 //!
 //! The SWIM crate `foca` does not fit. It keeps its own member list, with one verdict for the whole
 //! cluster, and probes one member per period. distdb needs permanent ids, a verdict for each link,

@@ -117,8 +117,7 @@ pub struct Pulse {
 }
 
 /// The payload prefix that marks a `Clock` frame as a [`Pulse`] (a latency probe) rather than a
-/// Lamport clock. It is the clock value 0, followed by an invalid varint. So an older node that
-/// does not know pulses reads a harmless clock of 0, and ignores the rest.
+/// Lamport clock. It is the clock value 0, followed by an invalid varint.
 const PULSE_MARK: [u8; 12] = *b"\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
 
 /// Appends a `Clock` frame that carries a [`Pulse`].

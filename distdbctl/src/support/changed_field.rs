@@ -1,9 +1,8 @@
 //! Adds the JSON field `changed`, which tells automation whether an administrative command has
 //! changed anything.
 //!
-//! The node's replies about members, modes and versions have that field. The other replies are
-//! frozen by earlier releases, so the field is added here, by comparing with a read before the
-//! command.
+//! The node's replies about members, modes and versions have that field. For the other replies,
+//! it is added here, by comparing with a read before the command.
 //!
 //! That read may add half of `--timeout`, and the field is missing if it fails. Two commands that
 //! run at once may both report the change. A `mode set` that had to be sent again reports one, too.
@@ -132,7 +131,7 @@ pub(crate) struct AnswerWithChanged {
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
     /// Whether to print `{"changed": ...}` on its own when `answer` has no JSON output. If `false`,
-    /// nothing is printed in that case, for compatibility with earlier releases.
+    /// nothing is printed in that case.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }

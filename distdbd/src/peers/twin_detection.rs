@@ -215,8 +215,6 @@ pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
 
 async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), HandshakeError> {
     // The announcement is a handshake message with the flag `is_excluded`, which is set below.
-    // Older versions ignore that flag. Give the purpose `Report`, so that they see only a harmless
-    // request for a status report.
     let ours = shared.view().with_purpose(Purpose::Report);
     let mut channel = TlsChannel::connect(address, &ours).await?;
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {

@@ -1,5 +1,4 @@
-//! Transactions with a fencing token, or with conditions on the number of keys. They need cluster
-//! version 3, unless they only read.
+//! Transactions with a fencing token, or with conditions on the number of keys.
 
 use crate::ops::codec::{FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, request_struct};
 use crate::ops::failure::{ErrorCode, Failure};

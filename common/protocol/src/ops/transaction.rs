@@ -1,6 +1,5 @@
 //! General transactions, which support key ranges and nesting, and return previous keys with their
-//! metadata. [`super::txn`] has the simpler
-//! transactions of version 1.
+//! metadata. [`super::txn`] has the simpler transactions.
 
 mod log_encoding;
 

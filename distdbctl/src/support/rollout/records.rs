@@ -190,7 +190,7 @@ pub(crate) struct StoredRecords {
     pub(crate) are_set_apart: [bool; 3],
     /// For each of the rollout's keys `good`, `trying` and `failed`: whether its value was copied
     /// from an earlier cluster, so that the revision in it is meaningless. We treat such a value as
-    /// absent. Older releases would trust it, so our next write removes it.
+    /// absent. Our next write removes it.
     pub(crate) are_foreign: [bool; 3],
 }
 

@@ -4,8 +4,7 @@
 //! The mark has two parts, and either counts, because a full disk may refuse one of them:
 //!
 //! - The empty file `TWIN` needs no data block, and survives the deletion of the lock file.
-//! - A line in the lock file is written in place. It names the inode 0, so versions before 0.4.0
-//!   refuse the directory as [a copy](super::copy_detection).
+//! - A line in the lock file is written in place.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
