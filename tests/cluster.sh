@@ -181,7 +181,7 @@ launch_gateway() {
     port=$(cat "$dir/etcd.port" 2>/dev/null) || port=$((20000 + RANDOM % 10000))
     while is_listening "$port"; do port=$((port + 1)); done
     echo "$port" >"$dir/etcd.port"
-    setsid "$bin/distdb-etcd" --socket "$dir/control.sock" --listen "127.0.0.1:$port" \
+    setsid "$bin/distdb-etcd" --socket "$dir/control.sock" --listen "127.0.0.1:$port" --insecure \
         >>"$dir/etcd.log" 2>&1 </dev/null &
     echo $! >"$dir/etcd.pid"
     if ! within $START_SECONDS_MAX is_listening "$port"; then

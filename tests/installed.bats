@@ -80,6 +80,7 @@ prepare() {
     ctl put k v
     inside <<'EOF'
 useradd --create-home --groups distdb ann
+distdbctl access allow ann read k
 echo '@reboot ann distdbctl get k >got 2>&1' >/etc/cron.d/ann
 # With this, cron takes its start for a boot.
 rm -f /run/crond.reboot

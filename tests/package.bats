@@ -47,14 +47,32 @@ END
 @test "a member of the group may use the socket, but not read the tokens" {
     three_members
     inside 'useradd --groups distdb ann'
+    refute inside 'runuser -u ann -- distdbctl --runtime-dir /run/distdb --node node1 put a 1'
+    inside 'distdbctl --node node1 access allow ann write a'
     inside 'runuser -u ann -- distdbctl --runtime-dir /run/distdb --node node1 put a 1'
     refute inside 'runuser -u nobody -- distdbctl --runtime-dir /run/distdb --node node1 get a'
     refute inside 'runuser -u ann -- cat /etc/distdb/node2.env'
 }
 
-@test "the gateway serves as a user of its own, and is back after an upgrade" {
+@test "under the unit's sandbox, a new node refuses a secret that all users can read" {
+    inside 'printf "%s\n" DISTDB_LISTEN=127.0.0.1:7101 DISTDB_BOOTSTRAP=true >/etc/distdb/node1.env'
+    for file in /etc/secret /run/secret; do
+        inside "distdbctl secret >$file; chmod 644 $file; echo DISTDB_SECRET_FILE=$file >>/etc/distdb/node1.env"
+        refute inside 'systemctl start distdbd@node1'
+        eventually inside "journalctl -u distdbd@node1 | grep 'chmod.* $file'"
+    done
+    inside 'chgrp distdb /run/secret; chmod o-r /run/secret; systemctl start distdbd@node1'
+}
+
+@test "the gateway serves as a user of its own once that is granted, and is back after an upgrade" {
     one_member
     inside 'systemctl enable --now distdb-etcd@node1'
+    eventually inside 'journalctl -u distdb-etcd@node1 | grep -e --insecure'
+    refute put_through_gateway closed
+    inside 'echo DISTDB_ETCD_INSECURE=true >/etc/distdb/node1.etcd.env; systemctl restart distdb-etcd@node1'
+    eventually inside 'ss -Hltn | grep :2379'
+    refute put_through_gateway denied
+    inside 'distdbctl access allow distdb-etcd admin'
     eventually put_through_gateway before
     holds node1 k before
     pid=$(pid_of distdb-etcd@node1)
@@ -67,10 +85,10 @@ END
 
 @test "the DNS server answers as a user of its own, and is back after an upgrade" {
     one_member
-    inside 'distdbctl access allow --yes distdb-dns read services/
-        distdbctl put services/web/a 192.0.2.1:80
+    inside 'distdbctl put services/web/a 192.0.2.1:80
         systemctl enable --now distdb-dns@node1'
     eventually resolves
+    expect 77 inside 'runuser -u distdb-dns -g distdb -- distdbctl --node node1 get k'
     pid=$(pid_of distdb-dns@node1)
     [ "$(inside "stat -c %U /proc/$pid")" = distdb-dns ]
     upgrade
@@ -99,7 +117,9 @@ END
 
 @test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
     one_member
-    inside 'systemctl start distdb-etcd@node1
+    inside 'distdbctl access allow distdb-etcd admin
+        echo DISTDB_ETCD_INSECURE=true >/etc/distdb/node1.etcd.env
+        systemctl start distdb-etcd@node1
         mount --bind /run/distdb/node1 /mnt
         systemctl stop distdbd@node1
         systemctl restart distdb-etcd@node1'

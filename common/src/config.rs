@@ -61,18 +61,28 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// A node's zone, the timeouts for absent members, and its memory limit.
+/// A node's zone, the timeouts for absent members, its memory limit, and who can use its socket.
 #[derive(Debug, Clone)]
 pub struct Policy {
     pub profile: Profile,
     /// How long this node, as the leader, waits before it replaces a voter that has stopped cleanly
     /// or keeps disconnecting.
     pub seat_after_stop: Option<Duration>,
-    /// The memory that the process may use, in bytes. It limits the Raft log entries that are kept
-    /// in memory for lagging members, to half of what the stored data leaves free.
+    /// The memory that the process may use, in bytes. It limits the default quota, the buffers, and
+    /// the log entries that are kept for lagging members.
     pub memory_bytes: u64,
     /// How long a member or an agent must be absent before a new one may take its name.
     pub replace_after: Duration,
+    pub socket: SocketAudience,
+}
+
+/// Who can open a node's control socket, besides root and the daemon's user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SocketAudience {
+    /// The group that can, as an access rule names it: `@name` or `@gid`.
+    pub group: Option<String>,
+    /// Whether everybody can.
+    pub is_open: bool,
 }
 
 impl Default for Policy {
@@ -82,6 +92,7 @@ impl Default for Policy {
             seat_after_stop: None,
             memory_bytes: 0,
             replace_after: Duration::from_secs(30),
+            socket: SocketAudience::default(),
         }
     }
 }
@@ -121,6 +132,10 @@ pub struct Keeping {
     /// The most bytes for keys and history together; above it, writes are refused. `None` means no
     /// limit.
     pub quota_bytes: Option<u64>,
+    /// Whether `quota_bytes` is a default, which yields to other members' flags and to the memory.
+    pub is_quota_default: bool,
+    /// Whether `bytes` is a default, which yields to other members' flags.
+    pub is_history_default: bool,
     /// The most bytes that the log takes before a snapshot shortens it, however large the state is.
     pub log_bytes: u64,
     /// How many bytes of the log stay in memory after all members have received them.
@@ -150,13 +165,16 @@ impl Default for Keeping {
             events: 250_000,
             bytes: 256 * 1024 * 1024,
             quota_bytes: None,
+            is_quota_default: false,
+            is_history_default: false,
             log_bytes: u64::MAX,
             log_memory_bytes: LOG_KEPT_BYTES / 2,
         }
     }
 }
 
-/// A member's limits for history and quota. While a member leads, its limits apply to all members.
+/// A member's own limits for history and quota, from which [`crate::cluster::limits`] chooses the
+/// cluster's. Release 0.7.0 announces only the first three fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageLimits {
     /// The member's `--history-size`, lowered if its disk is too small for that.
@@ -165,14 +183,23 @@ pub struct StorageLimits {
     pub history_events: u64,
     /// The member's `--quota`, lowered if its disk is too small for that; `None` means no limit.
     pub quota_bytes: Option<u64>,
+    #[serde(default)]
+    pub memory_bytes: u64,
+    #[serde(default)]
+    pub is_quota_default: bool,
+    #[serde(default)]
+    pub is_history_default: bool,
 }
 
-impl From<&Keeping> for StorageLimits {
-    fn from(keeping: &Keeping) -> Self {
+impl From<&Config> for StorageLimits {
+    fn from(Config { keeping, policy, .. }: &Config) -> Self {
         Self {
             history_bytes: keeping.bytes,
             history_events: keeping.events,
             quota_bytes: keeping.quota_bytes,
+            memory_bytes: policy.memory_bytes,
+            is_quota_default: keeping.is_quota_default,
+            is_history_default: keeping.is_history_default,
         }
     }
 }

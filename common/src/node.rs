@@ -14,6 +14,7 @@ mod access_control;
 mod agents;
 mod backup;
 mod delegated_replies;
+mod etcd_watches;
 pub mod files;
 mod free_space;
 mod gossip_invitations;
@@ -21,7 +22,10 @@ mod group_commit;
 mod host_facts;
 mod member_admission;
 mod multi_mode_lists;
+mod name_takeover;
+pub mod notices;
 mod probing;
+mod quota;
 mod replay;
 mod routing;
 mod secret_bootstrap;
@@ -50,7 +54,7 @@ use crate::cluster;
 use crate::cluster::hello::{Hello, PROTOCOL, PROTOCOL_MIN};
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
-use crate::config::Config;
+use crate::config::{Config, StorageLimits};
 use crate::consensus::{self, Raft};
 use crate::modes::broadcast::{self, BroadcastReplica};
 use crate::modes::causal::{self, Causal};
@@ -77,6 +81,7 @@ pub enum Message {
     Causal(causal::message::Message),
     /// A SWIM-style probe for failure detection.
     Probe(cluster::probing::Probe),
+    Notice(notices::Notice),
 }
 
 impl Message {
@@ -209,6 +214,10 @@ pub struct Node {
     /// not collected yet. Each comes with what must be on disk before its reply may be sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
     open_reads: OpenReadAccessTracker,
+    etcd_watches: etcd_watches::EtcdWatches,
+    name_rivals: name_takeover::NameRivals,
+    notices: notices::Notices,
+    quota: quota::Quota,
     /// This node's Lamport clock. It advances with every input that the node handles, and stays
     /// ahead of the clocks in received messages.
     clock: u64,
@@ -248,6 +257,7 @@ impl Protocol for Node {
         self.tick_clock(&Input::Tick, effects);
         effects.needing(DurabilityRequirement::Visible, |effects| {
             self.send_probes(now, effects);
+            self.update_limits();
             // Flush `broadcast` first, whatever the cluster's mode. It writes this node's identity
             // record, which must be saved before any log record.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
@@ -259,6 +269,7 @@ impl Protocol for Node {
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.postponed_bytes = effects.allowance.lacked;
             self.probe_if_state_changed(now);
+            self.send_notices(effects);
             self.answer_waits(now, effects);
             self.filter_answers(effects);
         });
@@ -304,6 +315,7 @@ impl Node {
                 self.waits.forget(request);
                 self.delegated.retain(|(_, reply)| reply.request != request);
                 self.open_reads.forget(request);
+                self.etcd_watches.forget(request);
                 self.syncing.held.abandon(request);
                 self.step_all(now, &input, effects);
             }
@@ -380,6 +392,7 @@ impl Node {
         let mut broadcast = BroadcastReplica::new(config.clone(), &membership);
         broadcast.restore(keys);
         let mut node = Self {
+            quota: quota::Quota::new(&config),
             config,
             founder,
             membership,
@@ -394,6 +407,9 @@ impl Node {
             waits: ClientWaitConditions::default(),
             delegated: Vec::new(),
             open_reads: OpenReadAccessTracker::default(),
+            etcd_watches: Default::default(),
+            name_rivals: Default::default(),
+            notices: Default::default(),
             clock: 0,
             free_space: FreeSpace::Free,
             postponed_bytes: 0,
@@ -408,7 +424,10 @@ impl Node {
 
     /// Returns the handshake message with which this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
-        let hello = Hello { mode: self.config.mode, ..self.membership.hello() };
+        let is_observer = self.config.policy.profile.voting.is_observer;
+        let limits = Some(StorageLimits::from(&self.config));
+        let hello =
+            Hello { mode: self.config.mode, is_observer, limits, ..self.membership.hello() };
         match self.raft().map(Raft::version) {
             Some(..PROTOCOL_MIN) => Hello { protocol_max: PROTOCOL_MIN, ..hello },
             Some(protocol_min) => Hello { protocol_min, ..hello },
@@ -516,6 +535,8 @@ impl Node {
         }
         self.step_broadcast(now, step::Input::PeerUp(hello.clone()), effects);
         if self.is_connected(peer) {
+            self.hear_limits_in(&hello);
+            self.begin_notices(&hello);
             self.probe_new_peer(now, &hello);
             self.step_raft_mode(now, step::Input::PeerUp(hello.clone()), effects);
             self.step_causal(now, step::Input::PeerUp(hello), effects);
@@ -543,12 +564,19 @@ impl Node {
     fn on_stop(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.syncing.group_commit.stop();
         let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
+        // A watcher waits for a node that restarts, so it must learn that this one won't.
+        let standing = match &self.raft_mode {
+            Some(raft_mode) => raft_mode.check_standing(),
+            None => self.broadcast.check_ready(),
+        };
+        let removal = standing.err().filter(|failure| failure.code == ErrorCode::Removed);
         for watch in self.watches.requests() {
-            self.end_watch(watch, Some(failure.clone()), effects);
+            self.end_watch(watch, removal.clone().or_else(|| Some(failure.clone())), effects);
         }
         for request in self.waits.take_all() {
             effects.answer(request, Answer::Reply(self.header(), Err(failure.clone())));
         }
         self.step_all(now, &Input::Stop, effects);
+        self.announce_last_writes(effects);
     }
 }

@@ -25,6 +25,9 @@
       ansible.builtin.set_fact:
         distdb_is_running: "{{ distdb_hello.rc == 0 and (distdb_hello.stdout | from_json).result.cluster is string }}"
 
+    - name: Keep the secret that may be replaced
+      ansible.builtin.import_tasks: tasks/keep_secret.yml
+
     - name: Set up the node
       ansible.builtin.import_tasks: tasks/node.yml
       when: not distdb_is_running
@@ -55,6 +58,15 @@
 
         - name: Wait for the cluster
           ansible.builtin.import_tasks: tasks/health.yml
+
+# A host that has failed or is left out may still need the old secret to join.
+- name: Remove the replaced secret
+  hosts: distdb
+  gather_facts: false
+  tasks:
+    - name: Remove it once every member has the new one
+      ansible.builtin.import_tasks: tasks/remove_secret.yml
+      when: groups.distdb | difference(ansible_play_hosts) | length == 0
 
 # In batches, because a cluster keeps only 256 open tokens.
 - name: Set up the agents

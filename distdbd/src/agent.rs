@@ -31,7 +31,7 @@ use distdb_store::kv::agents::ABSENCE_MS_MAX;
 use tokio::sync::watch;
 
 use crate::agent::clients::AgentClientListener;
-use crate::agent::handshake::{AgentCredentials, StoredAgentEnrolment};
+use crate::agent::handshake::{AgentCredentials, NO_TOKEN, StoredAgentEnrolment};
 use crate::agent::link_state::UplinkState;
 use crate::agent::uplink::AgentUplink;
 use crate::args::{DaemonArgs, switch};
@@ -105,8 +105,7 @@ pub(crate) fn run(
 }
 
 /// Checks the agent's flags. Returns the `--join` addresses and token, and the agent's stored
-/// enrolment in a cluster, if any. An enrolled agent doesn't need `--join`, so for it an invalid
-/// value only causes a warning.
+/// enrolment in a cluster, if any. An enrolled agent doesn't need `--join`.
 fn read_seeds_and_enrolment(
     args: &DaemonArgs,
     data_dir: &Path,
@@ -126,13 +125,16 @@ fn read_seeds_and_enrolment(
             seeds.token.is_some(),
             "a new agent needs --join TOKEN; get one with distdbctl member invite --agent ROLE"
         );
+        seeds::check_private(args, &seeds)?;
         return Ok((seeds, None));
     };
     let shown = data_dir.display();
     let name = &enrolled.name;
     ensure!(*name == args.node, "{shown} belongs to the agent {name}; use --node {name}");
-    let seeds = seeds::read_seeds(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
-    Ok((seeds.unwrap_or_default(), Some(enrolled)))
+    let had_token = enrolled.accepted.is_some_and(|token| token != NO_TOKEN);
+    let seeds = seeds::reread_seeds(args, had_token)?;
+    seeds::check_private(args, &seeds).unwrap_or_else(|error| tracing::warn!("{error}"));
+    Ok((seeds, Some(enrolled)))
 }
 
 fn check_config(

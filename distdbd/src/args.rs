@@ -2,11 +2,10 @@
 
 pub(crate) mod address;
 pub(crate) mod defaults;
-mod history_size;
+pub(crate) mod defaults_by_memory;
 pub(crate) mod input_file;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::env;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -24,6 +23,7 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::ops::placement::read_zone;
 use distdb_protocol::sizes::SEGMENT_BYTES_MIN;
+use distdb_protocol::sizes::scaled;
 use distdb_protocol::time::millis;
 use distdb_service::logging::LogFormat;
 use distdb_store::kv::revision_jump::REVISION_ABOVE_MAX;
@@ -37,9 +37,10 @@ const AFTER_HELP: &str = "\
 If the majority is lost permanently, see 'distdbctl help recover'.";
 
 const AFTER_LONG_HELP: &str = "\
-Memory: --quota limits keys and history in raft mode. Writing a snapshot, or keeping the log for a \
-member that is down, may each need as much again. Buffers take at most 640 MiB, plus 32 KiB per \
-client and 32 MiB per connected peer. 'distdbctl help limits' has the details.
+Memory: --quota limits keys and history. Writing a snapshot, or keeping the log for a member that \
+is down, may each need as much again. Buffers take at most 640 MiB, plus 32 KiB per client and 32 \
+MiB per connected peer. With less than 4 GiB of memory, they and the following limits are smaller. \
+'distdbctl help limits' has the details.
 
 Users: open requests and unread responses take at most 128 MiB each. One uid may use half of that, \
 and as many connections and open requests as --user-limit allows. Its watches may take 160 MiB, \
@@ -110,9 +111,8 @@ pub(crate) struct DaemonArgs {
     /// The point in time to restore: a revision, '10 min ago', '2026-01-31 12:00 local',
     /// 2026-01-31T12:00:00Z or @SECONDS [default: the newest]
     #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true)]
-    // An error counts only in a restore: a value that is left over must not prevent a start.
-    #[arg(value_parser = |text: &str| Ok::<_, Infallible>(moment(text)))]
-    pub(crate) at: Option<Result<Moment, String>>,
+    // Only a restore parses it: a value that is left over must not prevent a start.
+    pub(crate) at: Option<String>,
 
     /// With --restore or recover: continue above this revision, the highest that clients have seen
     #[arg(long, env = "DISTDB_REVISION_ABOVE", value_name = "N")]
@@ -147,9 +147,10 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_MODE", value_enum, default_value_t = ReplicationModeArg::Raft)]
     pub(crate) mode: ReplicationModeArg,
 
-    /// The number of voters in a new cluster; 'distdbctl member seats' changes it later
-    #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
-    pub(crate) seats: u8,
+    /// The number of voters in a new cluster; 'distdbctl member seats' changes it later [default:
+    /// 3, or that of the backup]
+    #[arg(long, env = "DISTDB_SEATS", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) seats: Option<u8>,
 
     /// Keep a copy of the data, but never get a vote automatically. A voter gives up its vote once
     /// another member can take it
@@ -200,21 +201,21 @@ pub(crate) struct DaemonArgs {
     pub(crate) history_events: u64,
 
     /// The approximate maximum size of the history; at most a sixteenth of the disk. By default,
-    /// an eighth of the memory, up to 1G. The leader's value applies to all members
+    /// an eighth of the smallest member's memory, up to 1G
     #[arg(long, env = "DISTDB_HISTORY_SIZE", value_name = "SIZE", value_parser = size)]
     pub(crate) history_size: Option<u64>,
 
-    /// The maximum size of keys, history, leases and locks in raft mode; at most a quarter of the
-    /// disk. Above it, puts fail, but deletes work. The leader's value applies to all members
-    #[arg(long, env = "DISTDB_QUOTA", value_name = "SIZE", default_value = "2G", value_parser = size)]
-    pub(crate) quota: u64,
+    /// The maximum size of the keys of all modes, with history, leases and locks; at most a quarter
+    /// of the disk. Above it, puts fail, but deletes work. By default, a quarter of the smallest
+    /// member's memory, up to 2G
+    #[arg(long, env = "DISTDB_QUOTA", value_name = "SIZE", value_parser = size)]
+    pub(crate) quota: Option<u64>,
 
     /// When writes are synced to the disk
     #[arg(long, env = "DISTDB_FSYNC", value_enum, default_value_t = FsyncMode::Always)]
     pub(crate) fsync: FsyncMode,
 
-    /// The file mode of the control socket; without access rules, anyone who can write to it can do
-    /// everything
+    /// The file mode of the control socket; whoever can write to it gets what the access rules allow
     #[arg(long, env = "DISTDB_SOCKET_MODE", value_name = "OCTAL", default_value = "0660", value_parser = octal)]
     pub(crate) socket_mode: u32,
 
@@ -320,7 +321,7 @@ fn level(text: &str) -> Result<tracing::Level, String> {
 }
 
 /// Parses a revision or a time.
-fn moment(text: &str) -> Result<Moment, String> {
+pub(crate) fn moment(text: &str) -> Result<Moment, String> {
     let clock = Clock::system();
     match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
         Some(revision) => Ok(Moment::Revision(revision)),
@@ -395,6 +396,9 @@ fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
+/// The default of `--seats`.
+const SEATS: usize = 3;
+
 /// The default of `--history-age`.
 const HISTORY_AGE: Duration = Duration::from_hours(30 * 24);
 
@@ -407,7 +411,10 @@ const SEAT_AFTER_STOP: Duration = Duration::from_secs(5);
 
 impl DaemonArgs {
     pub(crate) fn seating(&self) -> Seating {
-        Seating { seats: self.seats.into(), seat_after: self.seat_after.unwrap_or(SEAT_AFTER) }
+        Seating {
+            seats: self.seats.map_or(SEATS, usize::from),
+            seat_after: self.seat_after.unwrap_or(SEAT_AFTER),
+        }
     }
 
     pub(crate) fn policy(&self) -> Policy {
@@ -423,20 +430,25 @@ impl DaemonArgs {
         Policy {
             profile,
             seat_after_stop,
-            memory_bytes: history_size::memory_bytes(),
+            memory_bytes: defaults_by_memory::memory_bytes(),
             replace_after: self.replace_after,
+            ..Policy::default()
         }
     }
 
     /// Returns the retention limits for raft mode: how much history and log are kept, and the
     /// storage quota.
     pub(crate) fn keeping(&self) -> Keeping {
+        let Keeping { log_bytes, log_memory_bytes, .. } = Keeping::default();
         Keeping {
             age: self.history_age.unwrap_or(HISTORY_AGE),
             events: self.history_events,
-            bytes: self.history_size.unwrap_or_else(history_size::history_bytes),
-            quota_bytes: Some(self.quota),
-            ..Keeping::default()
+            bytes: self.history_size.unwrap_or_else(defaults_by_memory::history_bytes),
+            quota_bytes: Some(self.quota.unwrap_or(defaults_by_memory::QUOTA_BYTES_MAX)),
+            is_quota_default: self.quota.is_none(),
+            is_history_default: self.history_size.is_none(),
+            log_bytes,
+            log_memory_bytes: scaled(log_memory_bytes, defaults_by_memory::memory_bytes()),
         }
     }
 

@@ -54,24 +54,31 @@ pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     Ok(base.join(args.node.as_str()))
 }
 
-/// Returns a warning if `DISTDB_DATA_DIR` or `DISTDB_RUNTIME_DIR` is ignored, because `--data-dir`
-/// or `--runtime-dir` names a different directory. This is easy to miss under systemd, whose unit
-/// always passes both flags.
-pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = String> {
-    let to_move = "; to keep the data on another disk, see 'distdbctl help storage'";
-    let settings = [
-        ("DISTDB_DATA_DIR", "--data-dir", &args.data_dir, args.node.as_str(), to_move),
-        ("DISTDB_RUNTIME_DIR", "--runtime-dir", &args.runtime_dir, "", ""),
-    ];
-    settings.into_iter().filter_map(|(variable, flag, used, subdirectory, advice)| {
-        let named = PathBuf::from(env::var_os(variable).filter(|dir| !dir.is_empty())?);
-        let used = used.as_ref()?;
-        let is_used = |path: &Path| resolved(path) == resolved(used);
-        (!is_used(&named) && !is_used(&named.join(subdirectory))).then(|| {
-            let named = named.display();
-            let used = used.display();
-            format!("{variable}={named} is ignored, because {flag} is {used}{advice}")
-        })
+/// Says so if `DISTDB_DATA_DIR` is ignored, because `--data-dir` names a different directory. This
+/// is easy to miss under systemd, whose unit always passes the flag.
+pub(crate) fn overridden_data_dir(args: &DaemonArgs) -> Option<String> {
+    let ignored = overridden("DISTDB_DATA_DIR", args.data_dir.as_ref()?, args.node.as_str())?;
+    Some(format!("{ignored}; to keep the data on another disk, see 'distdbctl help storage'"))
+}
+
+/// Whether `--data-dir` has several parts and ends in the node's name, as in the systemd unit.
+pub(crate) fn is_as_in_unit(args: &DaemonArgs) -> bool {
+    let is_named = |name: &std::ffi::OsStr| name.to_string_lossy().ends_with(args.node.as_str());
+    let parts = args.data_dir.iter().flatten();
+    parts.skip(1).last().is_some_and(is_named)
+}
+
+/// Like [`overridden_data_dir`], for `DISTDB_RUNTIME_DIR` and `--runtime-dir`.
+pub(crate) fn overridden_runtime_dir(args: &DaemonArgs) -> Option<String> {
+    overridden("DISTDB_RUNTIME_DIR", args.runtime_dir.as_ref()?, "")
+}
+
+fn overridden(variable: &str, used: &Path, subdirectory: &str) -> Option<String> {
+    let named = PathBuf::from(env::var_os(variable).filter(|dir| !dir.is_empty())?);
+    let flag = variable.replace("DISTDB_", "--").replace('_', "-").to_lowercase();
+    let is_used = |path: &Path| resolved(path) == resolved(used);
+    (!is_used(&named) && !is_used(&named.join(subdirectory))).then(|| {
+        format!("{variable}={} is ignored, because {flag} is {}", named.display(), used.display())
     })
 }
 

@@ -8,7 +8,6 @@
 mod backpressure;
 mod diagnostics;
 mod effects;
-mod history_warning;
 pub(crate) mod housekeeping;
 mod metrics;
 pub(crate) mod requests;
@@ -480,7 +479,7 @@ impl Driver {
         }
         let mut current = self.peers.view_of(&self.node, &self.keyring.used);
         self.log_progress(current.hello.node);
-        self.log_history_warning();
+        self.save_member_limits();
         self.view.send_if_modified(|view| {
             if self.is_view_behind {
                 if view.hello.cluster.is_none() {

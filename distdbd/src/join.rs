@@ -2,6 +2,7 @@
 //! member that receives it. [`common::cluster::joining`] describes the protocol.
 //!
 //! - [`seeds`] reads the addresses, the token and the secret from the settings.
+//!   [`exposure`] keeps them from other users, and [`secret_file`] notices a replaced secret.
 //! - [`proof`] proves that a node knows a token or the secret.
 //! - [`discovery`] joins or creates a cluster with a secret, and serves `init`. It queries each
 //!   address with a [`node_inquiry`].
@@ -11,9 +12,11 @@
 pub(crate) mod address_check;
 pub(crate) mod dial_back;
 pub(crate) mod discovery;
+pub(crate) mod exposure;
 pub(crate) mod node_inquiry;
 pub(crate) mod own_address;
 pub(crate) mod proof;
+pub(crate) mod secret_file;
 mod seed_watch;
 pub(crate) mod seeds;
 

@@ -78,7 +78,7 @@ use crate::driver::requests::backup::BackupStreams;
 use crate::driver::requests::bug_report;
 use crate::fault::FaultInjector;
 use crate::join::seeds::{self, JoinSeeds};
-use crate::join::{discovery, own_address};
+use crate::join::{discovery, exposure, own_address, secret_file};
 use crate::observe::event_sink::DiagnosticEventSink;
 use crate::observe::request_metrics::RequestMetrics;
 use crate::peers::formation::ClusterFormationState;
@@ -156,7 +156,20 @@ fn run_and_report<A>(
         }
     };
     let args = args_of(&parsed);
-    warnings.extend(directories::overridden_variables(args));
+    if let Err(error) = exposure::hide_arguments() {
+        warnings.push(format!("the token stays in the process list: {error}; use --join-file"));
+    }
+    // A flag that the user has typed wins, as always. The unit's flag is out of sight.
+    let hidden =
+        directories::overridden_data_dir(args).filter(|_| directories::is_as_in_unit(args));
+    let ignored = variables.misspelled().or(hidden);
+    warnings.extend(directories::overridden_data_dir(args));
+    warnings.extend(directories::overridden_runtime_dir(args));
+    if let Some(ignored) = ignored.filter(|_| startup::is_empty(args)) {
+        let advice = "a new node does not start with a setting that has no effect";
+        logging::last_words(&format!("distdbd: {ignored} ({advice})\n"));
+        return ExitCode::from(78);
+    }
     logging::start_with_copy(args.log, args.log_level, || bug_report::RecentLogLines);
     // Warnings about the command line must always be visible. If the log level hides warnings, log
     // them as errors.
@@ -203,7 +216,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
         return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
     }
     let seeds = seeds::for_member(args, &data_dir).map_err(DaemonError::Configuration)?;
-    startup::warn_of_needless_moved(args, &data_dir);
+    startup::check_moved(args, &data_dir).map_err(DaemonError::Configuration)?;
     if args.check_config {
         return check_config::check(args, &data_dir, (&socket_path, &access), &seeds);
     }
@@ -294,8 +307,10 @@ async fn serve(
 ) -> Result<(), DaemonError> {
     let signals = listen_for_signals()?;
     let disk_bytes = storage.disk().total_bytes();
-    let replay = || startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address);
+    let ports = (peer_port.address, socket.audience());
+    let replay = || startup::core(args, found, &storage, &keyring, disk_bytes, ports);
     let mut node = socket.marked_as_starting(replay)?;
+    node.recall_limits(disk::member_limits::read(storage.disk().path()));
     let event_sink = open_event_sink(args, &mut node)?;
     let faults = FaultInjector::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(PeerLinkClusterView::of(&node, &keyring.used));
@@ -306,7 +321,9 @@ async fn serve(
     let formation = ClusterFormationState::new(seeds.verifier(), args);
     let (shared, peer_inputs, dial_events) =
         SharedPeerState::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
-    let discovery = discovery::start(&seeds, &shared, storage.disk().path());
+    let (denial, denials) = mpsc::channel(1);
+    let discovery = discovery::start(&seeds, &shared, storage.disk().path(), denial);
+    secret_file::follow(args.secret_file.clone(), &seeds, &shared);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
@@ -353,7 +370,7 @@ async fn serve(
         settings: bug_report::settings(args),
         shutdown: None,
     };
-    drive(driver, PeerDialler::new(shared, seeds, dial_events), signals).await
+    drive(driver, PeerDialler::new(shared, seeds, dial_events), denials, signals).await
 }
 
 fn listen_for_signals() -> Result<ShutdownSignals, DaemonError> {
@@ -384,7 +401,7 @@ fn serve_clients(
     clients_max: usize,
 ) -> (ConnectedClients, AgentClientAcceptor) {
     let writers = TaskTracker::new();
-    let budget = ClientMemoryBudget::with_user_limit(clients_max, args.user_limit);
+    let budget = ClientMemoryBudget::of_daemon(clients_max, args);
     let budget = Arc::new(budget);
     let control = ClientAcceptor {
         listener,
@@ -406,16 +423,17 @@ fn serve_clients(
 async fn drive(
     driver: Driver,
     dialler: PeerDialler,
+    mut denials: mpsc::Receiver<String>,
     signals: ShutdownSignals,
 ) -> Result<(), DaemonError> {
     // Spawn the event loop (`driver`) instead of awaiting it here. Tokio runs a spawned task after
     // the connection tasks that have input, so the loop gets their requests as one batch, with one
     // disk write. The future in `block_on` is not scheduled in that order.
+    let denied = |reason| Err(DaemonError::Configuration(anyhow!("can't join: {reason}")));
     let ended = tokio::select! {
         ended = tokio::spawn(driver.run(signals)) => ended,
-        Ok(Some(reason)) = tokio::spawn(dialler.run()) => {
-            return Err(DaemonError::Configuration(anyhow!("can't join: {reason}")));
-        }
+        Ok(Some(reason)) = tokio::spawn(dialler.run()) => return denied(reason),
+        Some(reason) = denials.recv() => return denied(reason),
     };
     let ended = ended.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()));
     ended.map_err(DaemonError::of_write)

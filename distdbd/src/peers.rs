@@ -31,7 +31,6 @@ use common::cluster::generation::Generation;
 use common::cluster::hello::{DaemonIncarnationId, Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
-use common::config::StorageLimits;
 use common::consensus::Raft;
 use common::modes::raft::snapshot::Snapshot;
 use common::node::{Message, Node};
@@ -200,7 +199,6 @@ pub(crate) struct PeerLinkClusterView {
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
-    limits: StorageLimits,
     pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
     /// Whether this node is still joining its cluster: this is its first run, and it is not ready
@@ -248,7 +246,6 @@ impl PeerLinkClusterView {
             is_new: hello.incarnation.0 == 1 && !node.is_ready(),
             hello,
             generation: node.generation(),
-            limits: node.storage_limits(),
             key: key.clone(),
             invitations: node.invitations().clone(),
             members: Arc::new(members.collect()),
@@ -268,7 +265,6 @@ impl PeerLinkClusterView {
     pub(crate) fn full_hello(&self) -> Hello {
         Hello {
             generation: self.generation,
-            limits: Some(self.limits),
             process: Some(*twin_detection::PROCESS),
             ..self.hello.clone()
         }
@@ -569,12 +565,6 @@ impl PeerLinks {
             .map_or(DuplicateNodeVerdict::Alone, |(link, caller)| {
                 link.twin_detector.judge(Instant::now(), caller, &mut link.pulses)
             })
-    }
-
-    /// The storage limits (such as history size and quota) that `peer` announced in its handshake.
-    /// `None` if it is not connected, or announced none.
-    pub(crate) fn limits_of(&self, peer: NodeId) -> Option<StorageLimits> {
-        self.links.get(&peer)?.limits
     }
 
     /// The timings of the link to `peer`; all empty if it is not connected.

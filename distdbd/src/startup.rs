@@ -15,22 +15,24 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use common::cluster::hello::PROTOCOL_MIN;
-use common::config::{Config, Keeping, Profile};
+use common::cluster::limits::MEMORY_PARTS;
+use common::config::{Config, Policy, Profile, SocketAudience};
 use common::consensus::Raft;
 use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::storage::Disk;
 use distdb_protocol::identity::ClusterId;
-use distdb_protocol::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
+use distdb_protocol::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN, scaled};
 use distdb_protocol::time::micros;
 use distdb_store::kv::revision_jump::{RESTORE_PAUSE, wait_for_gap};
 use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};
 
-use crate::args::{DaemonArgs, FsyncMode};
-use crate::directories::LOCK;
+use crate::args::{DaemonArgs, FsyncMode, defaults_by_memory};
+use crate::directories::{self, LOCK};
 use crate::disk::integrity::{copy_detection, twin_mark};
 use crate::disk::keyring::Keyring;
-use crate::disk::{self, DataDir, nocow_conversion, other_data};
+use crate::disk::settings_record::SettingsRecord;
+use crate::disk::{self, DataDir, agent_dir, nocow_conversion, other_data};
 use crate::join::seeds::JoinSeeds;
 use crate::process::{DaemonError, memory};
 
@@ -68,6 +70,12 @@ fn unix_us_after_pause(reached: u64) -> u64 {
     unix_us()
 }
 
+/// Whether the node has neither data nor an enrolment, so that no service depends on its start yet.
+pub(crate) fn is_empty(args: &DaemonArgs) -> bool {
+    let is_absent = |path: &Path| path.join(RECORD).try_exists().is_ok_and(|exists| !exists);
+    directories::data_dir(args).is_ok_and(|path| is_absent(&path) && !agent_dir::exists(&path))
+}
+
 /// Checks that a node without data has `--bootstrap`, a token or a secret, so that it can create or
 /// join a cluster.
 pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), DaemonError> {
@@ -85,26 +93,29 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
     )))
 }
 
-/// Warns if `--moved`, which allows a start from a copied data directory, is set needlessly: the
-/// directory holds no data, or is not a copy. Call this before opening the directory. Once opened,
-/// a copy can no longer be told from an original.
-pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
+/// Checks `--moved`, which allows a start from a copied data directory. Fails if the directory
+/// holds no data, unless `--bootstrap` asks for a new cluster, and warns if it is not a copy. Call
+/// this before opening the directory. Once opened, a copy can no longer be told from an original.
+pub(crate) fn check_moved(args: &DaemonArgs, path: &Path) -> anyhow::Result<()> {
     if !args.moved {
-        return;
+        return Ok(());
     }
     let is_original = |mut lock: File| copy_detection::needed_mark(path, &mut lock, false).is_ok();
     if path.join(RECORD).try_exists().is_ok_and(|exists| !exists) {
-        tracing::warn!(
+        let problem = format!(
             "--moved is set, but {} holds no node's data; check that the move has finished, and \
              that its disk is mounted",
             path.display()
         );
+        anyhow::ensure!(args.bootstrap, "{problem}. For a new node, remove the flag");
+        tracing::warn!("{problem}");
     } else if !twin_mark::exists(path) && File::open(path.join(LOCK)).is_ok_and(is_original) {
         tracing::warn!(
             "--moved is not needed, and would let this node start from an old copy of its data; \
              remove the flag or DISTDB_MOVED"
         );
     }
+    Ok(())
 }
 
 /// Warns if the data directory is on NFS. If it does not exist yet, checks its nearest ancestor.
@@ -160,6 +171,11 @@ pub(crate) fn open(
     }
     let (storage, mut found) = read(args, path)?;
     let known = found.identity.as_ref().map(|identity| &identity.broadcast);
+    let cluster = known.map(|known| known.cluster);
+    let settings = SettingsRecord::of(args, seeds.token.as_ref(), cluster);
+    if known.is_some() {
+        settings.check(path).map_err(DaemonError::Configuration)?;
+    }
     match (known, &seeds.token) {
         (Some(known), Some(token)) if token.cluster != known.cluster => tracing::warn!(
             "--join is ignored: this node belongs to a different cluster than the token. To join, \
@@ -182,13 +198,20 @@ pub(crate) fn open(
         let mode = args.mode.into();
         found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
     }
+    let cluster = found.identity.as_ref().map(|identity| identity.broadcast.cluster);
+    let settings = SettingsRecord::of(args, seeds.token.as_ref(), cluster);
+    settings.save(path, args.fsync == FsyncMode::Always);
     Ok(OpenedDataDir { storage, found, keyring })
 }
 
 /// Logs the memory limit, the history size and the storage quota, in bytes. They depend on the
 /// machine's memory and disk size.
 pub(crate) fn log_limits(args: &DaemonArgs, disk_bytes: u64) {
-    let Keeping { bytes: history, quota_bytes: quota, .. } = args.keeping().on(disk_bytes);
+    let keeping = args.keeping().on(disk_bytes);
+    let memory = args.quota.is_none().then(defaults_by_memory::memory_bytes);
+    let quota =
+        keeping.quota_bytes.into_iter().chain(memory.map(|bytes| bytes / MEMORY_PARTS)).min();
+    let history = keeping.bytes;
     tracing::info!(memory = memory::limit_bytes(), history, quota, "limits");
 }
 
@@ -200,13 +223,13 @@ pub(crate) fn core(
     storage: &Storage<impl Disk>,
     keyring: &Keyring,
     disk_bytes: u64,
-    address: String,
+    (address, socket): (String, SocketAudience),
 ) -> Result<Node, DaemonError> {
     let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
     let keeping = args.keeping().on(disk_bytes);
-    let log_kept_bytes = usize::try_from(keeping.log_bytes)
-        .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
-    let policy = args.policy();
+    let policy = Policy { socket, ..args.policy() };
+    let log_kept_bytes = scaled(LOG_KEPT_BYTES, policy.memory_bytes)
+        .min(usize::try_from(keeping.log_bytes).unwrap_or(usize::MAX));
     let has_profile = policy.profile != Profile::default();
     let config = Config {
         node: known.unwrap_or(keyring.first_id()),

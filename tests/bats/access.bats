@@ -2,6 +2,7 @@
 # Access control at the socket, tested with real Unix users.
 
 load common
+load version_5
 
 mode=raft
 
@@ -43,10 +44,8 @@ allow() {
 
 @test "three users have their rights on every node, also after a restart" {
     start_cluster 3
-    as nobody put secret s
-    expect 3 ctl access allow nobody read config/
-    [[ $stderr == *--yes* ]]
-    allow nobody read config/
+    ctl put secret s
+    ctl access allow nobody read config/
     ctl access allow $deploy read,write config/
     ctl access allow @$ops admin
     restart_cluster 3
@@ -64,8 +63,28 @@ allow() {
     expect 77 ctl access check nobody write config/x
     ctl access remove nobody
     expect 1 ctl access remove nobody
-    ctl access remove $deploy
-    expect 3 ctl access remove @$ops
+}
+
+@test "at version 5, the first rule and the removal of the last need --yes" {
+    start_at_version_5
+    as nobody put secret s
+    expect 3 ctl access allow nobody read config/
+    [[ $stderr == *--yes* ]]
+    allow nobody read config/
+    lacks_right read $deploy get secret
+    expect 3 ctl access remove nobody
+    expect 3 ctl access remove nobody --if-exists
+}
+
+@test "at version 5, a rule that covers a neighbour needs --yes" {
+    start_at_version_5
+    printf 'put %s 1\n' web/port webmail/password | ctl batch
+    allow 70001 read other/
+    expect 65 ctl access allow 70001 read web
+    expect 65 ctl batch <<<'access allow 70001 read web'
+    [[ $(ctl access list) != *web* ]]
+    expect 0 ctl access allow 70001 read web --yes
+    [[ $stderr == *webmail/password* ]]
 }
 
 @test "rules apply to binary keys by their bytes, and hidden ones are not counted" {
@@ -118,14 +137,14 @@ allow() {
 
 @test "watches that see a part of a change share it" {
     start_single
-    allow nobody read key
-    fill node1 2000
+    allow nobody read key/
+    seq -f 'put key/%05.0f v' 2000 | ctl batch >/dev/null
     ctl put kept-secret v
     seq -f '{"id":%.0f,"op":"watch","prefix":"k"}' 500 >watches
     background run_as nobody socat OPEN:watches,ignoreeof'!!STDOUT' "UNIX:$(socket node1)" >seen
     eventually grep -q '"id":500' seen
-    ctl delete --prefix k
-    eventually grep -q key00001 seen
+    ctl delete --start k --end l
+    eventually grep -q key/00001 seen
     [ "$(peak_mib)" -lt 150 ]
 }
 
@@ -163,6 +182,7 @@ allow() {
 
 @test "history, watches and the log name node and user" {
     start_cluster 2
+    allow nobody write
     ctl --node node2 mode set c/ causal
     ctl put c/ready v
     background ctl watch '' --prefix --initial -o json >seen
@@ -294,7 +314,8 @@ END
     unshare --mount mount --bind nsswitch.conf /etc/nsswitch.conf || skip 'it needs a bind mount'
     background unshare --mount sh -c 'mount --bind nsswitch.conf /etc/nsswitch.conf && exec "$@"' \
         sh "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap 2>node1.log
-    eventually as $deploy put k v
+    eventually allow @70000 write
+    as $deploy put k v
     as $other put k v
     expected=1
     if ldd "$bin/distdbd" | grep -q 'libc\.so'; then expected=0; fi
@@ -302,8 +323,8 @@ END
     [ "$(grep -c "static distdbd can't query ldap" node1.log)" = $expected ]
 }
 
-@test "the first rule names the connected users of all members, with rules that keep them working" {
-    start_cluster 3
+@test "at version 5, the first rule names the connected users, with rules that keep them working" {
+    start_at_version_5
     ln "$bin/distdb-dns" bin 2>/dev/null || cp "$bin/distdb-dns" bin
     ctl put services/web/a 192.0.2.1:80
     background setpriv --reuid $deploy --regid 70000 --clear-groups \

@@ -68,17 +68,15 @@ not_denied() {
 
 @test "rules for roles and rules for local users are independent" {
     ctl access allow role:web read config/web/
-    ctl access check 70001 admin
+    expect 77 ctl access check 70001 read config/web/a
     ctl access check role:web read config/web/a
     expect 77 ctl access check role:other read config/web/a
-    expect 3 ctl access allow "$UID" admin
-    ctl access allow "$UID" admin --yes
+    ctl access allow "$UID" admin
     expect 77 web put config/web/a 1
     [[ $stderr == *'role:web lacks the right write'* ]]
     # Root is told of hidden keys, too.
     echo '{{#each config/}}{{value}}{{/each}}' >template
     expect 77 web render template - --once
-    expect 3 ctl access remove "$UID"
     expect 65 ctl access allow role: read
 }
 
@@ -150,7 +148,7 @@ not_denied() {
 
 @test "a token that an enrolled agent has ignored does not undo its revocation" {
     kill_node web1
-    start_agent web1 --join "$(invite node1 --agent db)"
+    start_agent web1 --join "$(invite node1 --agent web)"
     ctl member revoke web1
     eventually is_denied web1
 }

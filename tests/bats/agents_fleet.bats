@@ -187,7 +187,7 @@ outwait_replacement() {
     refute grep 'is silent' web1.log
 }
 
-@test "a token is not printed as the name of a file, and a file that all can read gets a warning" {
+@test "a token is not printed as the name of a file, and a file that all can read gets a warning later" {
     begin 1
     for flags in '--agent --join-file' '--listen 127.0.0.1:0 --join-file' '--secret-file'; do
         # shellcheck disable=SC2086  # They are several words.
@@ -195,8 +195,12 @@ outwait_replacement() {
         [[ $stderr == *'takes a path'* && $stderr != *"${token:20}"* ]]
     done
     install -m 0600 /dev/stdin private <<<"$token"
-    install -m 0644 private public
+    install -m 0600 private public
     start_agent web1 --join-file private
+    start_agent web2 --join-file public
+    kill_node web2
+    chmod a+x "$BATS_RUN_TMPDIR"
+    chmod a+r public
     start_agent web2 --join-file public
     refute grep 'all users can read' web1.log
     grep 'all users can read --join-file public' web2.log

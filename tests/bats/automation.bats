@@ -91,8 +91,6 @@ probes() {
 @test "--if-exists hides no other failure" {
     start_cluster 2
     export DISTDB_NODE=node1
-    ctl access allow --yes 70001 read
-    expect 3 ctl access remove 70001 --if-exists
     kill_node node2
     eventually refute ctl ready
     expect_answer 69 ctl member remove node9 --if-exists --timeout $((300 * slowness))ms

@@ -86,7 +86,7 @@ fails_for_unsent_writes() {
     wait_for node4 members=4
     write_offline node4
     eventually ctl --node node4 get site/200
-    ctl --node node1 member remove node4
+    ctl --node node1 member remove node4 --force
     ctl --node node3 fault isolate
     heal node1
     reap node4
@@ -107,8 +107,9 @@ fails_for_unsent_writes() {
     kill "${pids[node3]}"
     reap node3
     grep 'holds up to 200 unsent causal writes' node3.log
-    eventually ctl --node node1 member remove node3 --dry-run
-    expect 0 ctl --node node1 member remove node3
+    expect 3 ctl --node node1 member remove node3
+    eventually ctl --node node1 member remove node3 --force --dry-run
+    expect 0 ctl --node node1 member remove node3 --force
     [[ $stderr == *'unsent causal writes'*node3* ]]
 }
 
@@ -172,4 +173,53 @@ fails_for_unsent_writes() {
     [[ $status != 0 && $stderr == *'mode set queue/ raft'* && $stderr != *resolver* ]]
     ctl --node node1 mode set queue/ raft
     expect 0 ctl --node node1 queue push jobs x
+}
+
+@test "a member that is down needs --force, unless its clean stop has reported all writes as sent" {
+    mode=raft start_cluster 4
+    ctl --node node1 mode set causal/ causal
+    for node in node3 node4; do
+        wait_for $node "revision>=$(of node1 status revision)"
+        ctl --node $node put causal/$node v --acks all
+    done
+    kill -TERM "${pids[node3]}"
+    reap node3
+    eventually sees_down node1 node3
+    eventually ctl --node node1 member remove node3
+    kill_node node4
+    eventually sees_down node1 node4
+    expect 3 ctl --node node1 member remove node4
+    [[ $stderr == *'node4 is down'*--force* ]]
+    eventually ctl --node node1 member remove node4 --force
+}
+
+@test "a bare prune keeps a member that has been down for a short time" {
+    mode=raft start_single
+    start_node node2 --observer --join "$(invite node1)"
+    wait_for node2 synced
+    kill_node node2
+    is_due() { [ "$(ctl --node node1 member prune --down-for 0 --dry-run)" = node2 ]; }
+    eventually is_due
+    [ -z "$(ctl --node node1 member prune)" ]
+    [ "$(ctl --node node1 call member_prune | jq -c .result.members)" = '[]' ]
+}
+
+@test "a donor serves more transfers in a row than it can serve at once" {
+    mode=causal start_single --seats 1
+    ctl --node node1 put k v
+    for n in {2..11}; do
+        start_node "node$n" --join "$(invite node1)"
+        wait_for "node$n" synced
+    done
+    for n in {2..11}; do ctl --node "node$n" sync; done
+    refute grep 'not ready to send' node*.log
+}
+
+@test "a member that has just been cut off needs --force, too" {
+    mode=causal
+    start_cluster 3 --enable-faults
+    ctl --node node3 fault isolate
+    ctl --node node3 put k precious
+    expect 3 ctl --node node1 member remove node3
+    [[ $stderr == *--force* ]]
 }

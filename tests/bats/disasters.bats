@@ -224,7 +224,7 @@ outwait() {
 }
 
 @test "--restore is refused beside the live cluster, which otherwise fails health on both sides" {
-    ctl secret | tee secret >/dev/null
+    ctl secret >first && mv first secret
     ctl secret >other
     start_single --secret-file secret
     ctl backup saved
@@ -271,4 +271,26 @@ outwait() {
     expect 0 ctl backup export later --at now
     [[ $stderr == *'a clock was wrong'* ]]
     eventually grep -q 'clocks of this machine and of the leader differ' follow.log
+}
+
+@test "a member whose committed entries the others have lost says so once, and all name it" {
+    start_cluster 3
+    eventually have_one_state node1 node2 node3
+    for name in node1 node2; do mkdir $name.old && cp data-$name/wal-* $name.old; done
+    fill node1 20
+    eventually have_one_state node1 node2 node3
+    declare -A addresses
+    for name in node1 node2 node3; do addresses[$name]=$(address $name); done
+    for name in node1 node2 node3; do kill_node $name; done
+    for name in node1 node2; do
+        cp $name.old/* data-$name
+        listen=${addresses[$name]} start_node $name
+    done
+    eventually ctl put other history
+    listen=${addresses[node3]} start_node node3
+    eventually explains 'node3 has diverged'
+    for number in {1..10}; do ctl put other "$number"; done
+    expect 7 ctl --node node2 health
+    [[ $output == *'node3 has diverged'* && $output != *'catching up'* ]]
+    [ "$(grep -c ERROR node3.log)" -le 2 ]
 }

@@ -159,6 +159,8 @@ serve_web() {
     responds SERVFAIL $WEB
     ctl access allow 70001 read services/
     eventually resolves 192.0.2.1 $WEB
+    ctl access remove 70001
+    eventually responds SERVFAIL $WEB
 }
 
 @test "on an agent, it follows rules that grow and shrink, also after a lost link" {
@@ -249,4 +251,30 @@ start_limited_dns() {
         DISTDB_DNS_LISTEN=127.0.0.1:0 expect 78 timeout "$WAIT_SECONDS_MAX" "${dns[@]}" "$flag"
         [[ $stderr == *"${flag#*=}"* ]]
     done
+}
+
+@test "it answers SERVFAIL once its member is removed, but not while that is down" {
+    start_cluster 3
+    ctl --node node1 put services/web/a 192.0.2.1:80
+    restart_dns
+    kill -TERM "${pids[node1]}"
+    reap node1
+    eventually has_metric 'current 0'
+    resolves 192.0.2.1 $WEB
+    start_node node1
+    eventually has_metric 'current 1'
+    eventually ctl --node node2 member remove node1
+    eventually responds SERVFAIL $WEB
+    refute scrape readyz
+}
+
+@test "it answers SERVFAIL once its member learns at a start that it was removed" {
+    start_cluster 3
+    ctl --node node1 put services/web/a 192.0.2.1:80
+    restart_dns
+    kill_node node1
+    eventually ctl --node node2 member remove node1
+    resolves 192.0.2.1 $WEB
+    spawn_node node1
+    eventually responds SERVFAIL $WEB
 }

@@ -14,7 +14,7 @@ prepare() {
 # Starts a gateway on a free port, and sets $port and $url.
 start_gateway() {
     : >gateway.log
-    "${gateway[@]}" --listen 127.0.0.1:0 "$@" >>gateway.log 2>&1 </dev/null 3>&- 4>&- &
+    DISTDB_ETCD_INSECURE=${insecure:-true} "${gateway[@]}" --listen 127.0.0.1:0 "$@" >>gateway.log 2>&1 </dev/null 3>&- 4>&- &
     pids[gateway]=$!
     eventually grep -q 'serving etcd clients' gateway.log
     port=$(grep -oP 'listen=127.0.0.1:\K[0-9]+' gateway.log)

@@ -345,9 +345,11 @@ try() {
 @test "even root has no more than the permissions of the gateway's Unix user" {
     as_packaged
     start_single --socket-mode 0666
+    ctl access allow 70001 admin
     start_gateway
     enable_auth
-    ctl access allow --yes 70001 read,write a/
+    ctl access allow 70001 read,write a/
+    ctl access remove 70001 admin
     log_in root
     as root works lease/grant '{"ID":7,"TTL":600}'
     as ann works kv/put "{$(keys a/k),\"lease\":7}"
@@ -374,4 +376,18 @@ try() {
     [ "$(salt)" != "$before" ]
     refute log_in ann
     log_in ann new
+}
+
+@test "a watch ends when its user is deleted or loses the permission" {
+    start_with_users
+    for who in ann bob; do
+        as $who follow $who.events watch "{\"create_request\":{$(keys "${who:0:1}/k")}}"
+        eventually grep -q created $who.events
+    done
+    as root works auth/user/delete '{"name":"ann"}'
+    eventually grep -q '"canceled":true.*permission denied' ann.events
+    ctl put b/k first
+    eventually grep -q '"events"' bob.events
+    as root works auth/user/revoke '{"name":"bob","role":"bob"}'
+    eventually grep -q '"canceled":true' bob.events
 }

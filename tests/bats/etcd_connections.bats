@@ -294,7 +294,7 @@ alerts_are() {
 
 @test "the host name of --listen is announced" {
     start_single
-    background "${gateway[@]}" --listen localhost:0 2>gateway.log
+    background "${gateway[@]}" --listen localhost:0 --insecure 2>gateway.log
     eventually answers_with '*http://localhost:[1-9]*' ctl members
 }
 
@@ -312,4 +312,12 @@ alerts_are() {
     eventually "${migrate[@]}" unixs://localhost:1 --cacert ca.crt
     expect 2 "${gateway[@]}" migrate saved --discovery-srv a.invalid
     [[ $stderr == *'give --from a client URL'* ]]
+}
+
+@test "a transaction with a million comparisons is refused before it is decoded" {
+    start_single
+    start_gateway
+    { printf '{"compare":[' && yes '{},' | head -n 1300000 | tr -d '\n' && printf '{}]}'; } >huge
+    fails kv/txn @huge 400 3 'etcdserver: too many operations in txn request'
+    [ "$(awk '/VmHWM/ { print $2 }' "/proc/${pids[gateway]}/status")" -lt 150000 ]
 }

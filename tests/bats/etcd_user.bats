@@ -7,6 +7,7 @@ load etcd
 @test "the gateway's user has more watches than open requests, and its writes go on" {
     as_packaged
     start_single --socket-mode 0666
+    ctl access allow 70001 read,write
     start_gateway
     printf '{"create_request":{"key":"aw=="}}%.0s' {1..250} >creates
     # A stream creates one watch after the other, which is slow on a busy machine.
@@ -36,15 +37,12 @@ load etcd
     eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
     grep -q 'WARN.*Snapshot.*which backup requires.*distdbctl access allow 70001 admin' gateway.log
     grep -q 'WARN.*Compact.*which compact requires.*distdbctl access allow 70001 admin' gateway.log
-    refute grep 'as an administrator' gateway.log
 }
 
-@test "a gateway warns that its user may do everything, and is not ready while that may do nothing" {
+@test "a gateway is not ready while its user may do nothing" {
     as_packaged
     start_single --socket-mode 0666
     start_gateway
-    grep -q 'WARN anyone on this machine can act as an administrator' gateway.log
-    ctl access allow --yes 70002 read other/
     for probe in readyz health; do
         answers_with '*distdbctl access allow 70001 read,write*503' fetch $probe -w '%{http_code}'
     done

@@ -136,6 +136,6 @@ systemctl() {
     unit=$(sed "s|%i|${3#*@}|g; s|\([= ]\)/|\1$DESTDIR/|g; s|$DESTDIR/run/distdb|$DISTDB_RUNTIME_DIR|" \
         "$DESTDIR/usr/local/lib/systemd/system/${3%@*}@.service")
     # shellcheck disable=SC2046  # Settings, and the words of a command line.
-    env $(cat "$(sed -n 's/^EnvironmentFile=//p' <<<"$unit")") $(sed -n 's/^ExecStart=//p' <<<"$unit") &
+    env -u DISTDB_DATA_DIR $(cat "$(sed -n 's/^EnvironmentFile=//p' <<<"$unit")") $(sed -n 's/^ExecStart=//p' <<<"$unit") &
     eventually distdbctl --node "${3#*@}" live
 }

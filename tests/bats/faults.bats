@@ -201,11 +201,7 @@ heal_all() {
     token=$(invite node1 --name node1)
     export DISTDB_RUNTIME_DIR=$dir/elsewhere
     mkdir "$DISTDB_RUNTIME_DIR"
-    "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir other \
-        --join "$token" >twin.log 2>&1 3>&- 4>&- </dev/null &
-    pids[twin]=$!
-    eventually answers node1
-    expect 124 ctl --node node1 wait synced --timeout $((500 * slowness))ms
+    refused --node node1 --listen 127.0.0.1:0 --data-dir other --join "$token"
     export DISTDB_RUNTIME_DIR=$dir/run
     [ "$(of node2 members 'members | length')" = 2 ]
     wait_for node2 members=2

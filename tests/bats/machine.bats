@@ -4,36 +4,12 @@
 
 load common
 load etcd
+load machine
 
 mode=raft
 
 prepare() {
-    unshare --mount mount -t tmpfs tmpfs /run 2>/dev/null || skip 'mounting takes root'
-    real=$bin
-}
-
-# sandboxed COMMANDS: from now on, the servers start after these commands.
-sandboxed() {
-    bin=$dir/sandboxed
-    mkdir -p "$bin"
-    ln -sf "$real/distdbctl" "$bin"
-    echo "$1"$'\nexec "$@"' >"$bin/enter"
-    for name in distdbd distdb-etcd; do
-        printf '#!/bin/bash\nexec unshare --mount sh -e %q %q "$@"\n' "$bin/enter" "$real/$name" >"$bin/$name"
-        chmod +x "$bin/$name"
-    done
-}
-
-# in_groups LINE...: ./groups stands for /sys/fs/cgroup, and the daemon is in these groups.
-in_groups() {
-    mkdir -p groups
-    printf '%s\n' "$@" >cgroup
-    sandboxed 'mount --bind groups /sys/fs/cgroup; mount --bind cgroup /proc/$$/cgroup'
-}
-
-# limit FILE BYTES
-limit() {
-    mkdir -p "groups/${1%/*}" && echo "$2" >"groups/$1"
+    can_mount
 }
 
 # Starts a node, and sets $memory and $history to the limits that it logs.
@@ -96,7 +72,7 @@ explain_has() {
 @test "explain and a metric warn while the node uses over half of its memory" {
     in_groups '0::/unit'
     limit unit/memory.max $((160 << 20))
-    start_single
+    start_single --quota 2G
     wait_for node1 leader
     refute explain_has memory
     printf %01000000d 0 >value
@@ -133,10 +109,13 @@ has_huge_pages() {
 }
 
 @test "a variable that names another directory than its flag gets a warning, and the flag wins" {
-    DISTDB_DATA_DIR=$dir/disk start_single --log-level error
+    start_single
+    kill_node node1
+    DISTDB_DATA_DIR=$dir/disk start_node node1 --log-level error
     eventually grep -qF "DISTDB_DATA_DIR=$dir/disk is ignored" node1.log
     [[ -s data-node1/node && ! -e disk ]]
     check=("$bin/distdbd" --node a --listen 127.0.0.1:0 --bootstrap --check-config)
+    DISTDB_DATA_DIR=disk expect 78 "${check[@]}" --data-dir data/a
     expect 0 "${check[@]}" --data-dir data/a --runtime-dir other
     [[ $stderr == *"DISTDB_RUNTIME_DIR=$dir/run is ignored"* ]]
     mkdir -p data/a && ln -s data link
@@ -158,6 +137,7 @@ start_system_daemon() {
     mkdir -p system/user/70001 home
     export DISTDB_RUNTIME_DIR=$dir/system/distdb
     start_single --socket-mode 0666
+    ctl access allow 70001 read,write
     ctl put k system
 }
 

@@ -176,5 +176,5 @@ restart() {
     stop node4
     stop node5
     eventually has_members 4
-    [ "$(ctl member prune --dry-run)" = node4 ]
+    [ "$(ctl member prune --down-for 0 --dry-run)" = node4 ]
 }

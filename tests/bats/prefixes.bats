@@ -106,16 +106,6 @@ limited() {
     [ "$(ctl delete --start / --end 0)" = 1 ]
 }
 
-@test "a rule that covers a neighbour needs --yes" {
-    puts 'web/port 1' 'webmail/password 1'
-    ctl access allow 70001 read other/ --yes
-    expect 65 ctl access allow 70001 read web
-    expect 65 ctl batch <<<'access allow 70001 read web'
-    [[ $(ctl access list) != *web* ]]
-    expect 0 ctl access allow 70001 read web --yes
-    [[ $stderr == *webmail/password* ]]
-}
-
 @test "the lines of a batch get the hint about hidden keys" {
     puts 'app/web/port 80' 'app/db/password x' 'apple 1'
     allow read app/web/
@@ -130,9 +120,9 @@ limited() {
 
 @test "a user who may only write deletes a prefix" {
     puts 'app/a 1' 'apple 1'
-    allow write app
-    expect 0 limited delete --prefix app
-    [[ $output == 2 && -z $stderr ]]
+    allow write app/
+    expect 0 limited delete --prefix app/
+    [[ $output == 1 && -z $stderr ]]
 }
 
 @test "a prefix that is readable only in part is refused, or shown with a hint" {

@@ -52,7 +52,7 @@ fill_pipe() {
 
 @test "as process 1, servers ignore SIGHUP and stop in order, or at once while they start" {
     start_single
-    contain distdb-etcd --listen 127.0.0.1:0
+    contain distdb-etcd --listen 127.0.0.1:0 --insecure
     eventually grep -q 'serving etcd clients' contained.log
     kill -HUP "$init"
     eventually grep -q 'ignoring SIGHUP' contained.log
@@ -68,7 +68,7 @@ fill_pipe() {
 @test "a gateway whose log is not read serves, and stops on SIGTERM" {
     start_single
     fill_pipe
-    background "$bin/distdb-etcd" --listen 127.0.0.1:0 2>full
+    background "$bin/distdb-etcd" --listen 127.0.0.1:0 --insecure 2>full
     has_url() { url=$(ctl members | grep -oP 'http://[0-9.:]+'); }
     eventually has_url
     answers_with '*"revision"*' post kv/put '{"key":"aw=="}'

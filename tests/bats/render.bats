@@ -201,6 +201,7 @@ needs_root() {
     ctl render template file --once --owner :70000
     [ "$(stat -c '%a %u %g' file)" = '2750 70001 70000' ]
     mkdir -m 733 box
+    ctl access allow 70001 read
     as_other_user render template box/file --once
     has box/file 2
 }

@@ -36,14 +36,14 @@ settle() {
 
 @test "150 named keys are read together, without permission for their prefix" {
     start_single --fsync never
-    fill node1 150
-    start_role_agent key000 key001
+    seq 150 | awk '{ printf "put key/%d/%05d value%05d\n", $1 % 2, $1, $1 }' | ctl batch >/dev/null
+    start_role_agent key/0/ key/1/
     start_relay web1
     expect 77 ctl --node web1 render <(echo '{{#each key}}{{/each}}') - --once
-    seq -f '{{key%05.0f}}' 150 >plain
-    seq -f '{{ key("key%05.0f") }}' 150 >literal
+    seq 150 | awk '{ printf "{{key/%d/%05d}}\n", $1 % 2, $1 }' >plain
+    sed -E 's/\{\{(.*)\}\}/{{ key("\1") }}/' plain >literal
     printf '%s\n' '{% if false %}{{ key("denied") }}{% endif %}' '{% for i in range(1, 151) %}' \
-        '{{ key("key%05d" | format(i)) }}' '{% endfor %}' >computed
+        '{{ key("key/%d/%05d" | format(i % 2, i)) }}' '{% endfor %}' >computed
     for template in plain '--jinja literal' '--jinja computed'; do
         reset_traffic
         # shellcheck disable=SC2086  # It has a flag.
@@ -108,12 +108,12 @@ settle() {
 # lose_half_of_prefix KEYS: the template also names so many other keys.
 lose_half_of_prefix() {
     start_single --fsync never
-    fill node1 "$1"
+    seq -f 'put key/%05.0f v' "$1" | ctl batch >/dev/null
     ctl txn 'put web/a 1; put web/b 1'
-    start_role_agent key web/ web/a
-    { echo '{{#each web/}}{{value}}{{/each}}' && seq -f '{{key%05.0f}}' "$1"; } >template
+    start_role_agent key/ web/ web/a
+    { echo '{{#each web/}}{{value}}{{/each}}' && seq -f '{{key/%05.0f}}' "$1"; } >template
     job --node web1 render template file --settle 1ms
-    settle file key00001
+    settle file key/00001
     ctl access remove role:web read web/
     ctl txn 'put web/a 2; put web/b 2'
     wait "$helper" || code=$?

@@ -18,25 +18,6 @@ start_unequal_pair() {
     eventually ctl --node node2 health
 }
 
-@test "a small member warns of the leader's history, and names the setting" {
-    start_unequal_pair --history-size 64K
-    expect 0 ctl --node node2 explain
-    [[ $output == *'!!  history'*'8M'*'--history-size 64K'*'on all members'* ]]
-    eventually grep -e '--history-size 64K' node2.log
-    expect 0 ctl --node node2 status
-    expect 0 ctl --node node1 explain
-    [[ $output != *--history-size* ]]
-    [ "$(grep -c -e --history-size node2.log)" = 1 ]
-    ctl member transfer node2
-    eventually eval '[[ $(ctl --node node2 explain) != *--history-size* ]]'
-}
-
-@test "a member with half of the leader's history does not warn" {
-    start_unequal_pair --history-size 4M
-    [[ $(ctl --node node2 explain) != *--history-size* ]]
-    refute grep -e --history-size node2.log
-}
-
 @test "a small member reports the leader's limits, so a deletion awaits no compaction" {
     start_unequal_pair --history-size 4K --history-events 10 --quota 1M
     fill node2 200
@@ -98,7 +79,7 @@ start_unequal_pair() {
 
 @test "distdbd --help has the true default of the history, and the descriptors that it keeps" {
     help=$("$bin/distdbd" --help | xargs -d '\n' | tr -s ' ')
-    [[ $help == *'an eighth of the memory, up to 1G'* && $help == *'or up to 1,536 if'* ]]
+    [[ $help == *'an eighth of the smallest member'\''s memory, up to 1G'* && $help == *'or up to 1,536 if'* ]]
 }
 
 @test "the package names the services that still run the previous distdbctl, and restarts none" {

@@ -56,7 +56,8 @@ leave_old_data() {
     data_dir=$dir/state/node2 listen=$net.1:7101 start_node node2 --secret-file secret --join "$net.1"
     eventually says 2 "data of node1 in $dir/state/node1"
     expect 3 ctl --node node2 init
-    [[ $stderr == *"data of node1 in $dir/state/node1"*--force ]]
+    [[ $stderr == *"data of node1 in $dir/state/node1"*--force* ]]
+    refute ctl --node node2 call init
     ctl --node node2 init --force
 }
 
@@ -81,6 +82,7 @@ leave_old_data() {
     ctl --node node1 explain | grep '!!.*--bootstrap.*remove it'
     ctl --node node1 backup saved
     kill_node node1
+    rm data-node1/settings.json
     start_node node1 --restore saved
     eventually says 1 'runs with --restore'
     kill_node node1

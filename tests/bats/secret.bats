@@ -34,6 +34,7 @@ END
     refused --data-dir data --secret-file secret --initial-members a,b,a
     [[ $stderr == *'a is listed twice'* ]]
     printf '\xef\xbb\xbf# ours\r\n"%s"\r\n' "$(<secret)" >edited
+    chmod 0600 edited
     "$bin/distdbd" --data-dir data --secret-file edited --join "$seeds" --check-config
     [ ! -e data ]
 }

@@ -15,16 +15,12 @@ files_of() {
     refused --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap --join "$NOWHERE"
 }
 
-@test "a node resumes, whatever the flags say" {
+@test "a node resumes, with or without the flags that have created its cluster" {
     start_single
     id=$(of node1 status id)
     kill_node node1
     start_node node1
     [ "$(of node1 status id)" = "$id" ]
-    kill_node node1
-    start_node node1 --join "$NOWHERE"
-    [ "$(of node1 status id)" = "$id" ]
-    wait_for node1 synced
     kill_node node1
     start_node node1 --bootstrap
     [ "$(of node1 status id)" = "$id" ]
@@ -34,6 +30,9 @@ files_of() {
     start_single
     refute grep -q 'is ignored' node1.log
     kill_node node1
+    refused --node node1 --listen 127.0.0.1:0 --data-dir data-node1 --join "$NOWHERE"
+    [[ $stderr == *'another cluster'*'move the directory aside'* ]]
+    rm data-node1/settings.json
     start_node node1 --join "$NOWHERE"
     grep -q -- '--join is ignored.*empty data directory' node1.log
 }
@@ -90,7 +89,10 @@ files_of() {
     eventually grep -q 'WARN --moved is not needed' node1.log
 }
 
-@test "--moved gets a warning if the data is not there" {
+@test "--moved is refused if the data is not there, and with --bootstrap gets a warning" {
+    ctl secret >key
+    refused --node node1 --listen 127.0.0.1:0 --data-dir data-node1 --moved --secret-file key
+    [[ $stderr == *"holds no node's data"* ]]
     start_node node1 --bootstrap --moved
     eventually grep -q "WARN --moved is set, but .*data-node1 holds no node's data" node1.log
 }

@@ -50,6 +50,7 @@ saved() {
     saved UTF-8 "$(invite node1)" >node2.token
     saved UTF-16LE '# for node3' " \"$(invite node1)\" " '' >node3.token
     for node in node2 node3; do
+        chmod 0600 $node.token
         start_node $node --join-file $node.token
     done
     wait_for node1 members=3

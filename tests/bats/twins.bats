@@ -175,7 +175,7 @@ discard_clone() {
     for node in clone node2; do kill_node $node; done
     expect 0 "$bin/distdbd" --node node2 --listen "$at" --data-dir image --check-config
     [[ $stderr == *'has a twin'* ]]
-    rm image/LOCK
+    rm image/LOCK image/settings.json
     listen=$at data_dir=image start_node node2 --restore saved
     is_out ctl --node node2
     eventually grep -q 'the dialled node has a twin' node1.log

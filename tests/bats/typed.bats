@@ -45,6 +45,7 @@ check_new() {
     [ "$(ctl --node old get k)" = good ]
     # A time that is left over from the restore is ignored, even if it has no zone.
     kill_node old
+    rm data-old/settings.json
     start_node old --restore follow --at "$typed"
     [ "$(ctl --node old get k)" = good ]
 }
@@ -87,7 +88,7 @@ check_new() {
 }
 
 @test "warnings and errors name the variable" {
-    DISTDB_HISTORY_AEG=1h expect 0 check_new
+    DISTDB_HISTORY_AEG=1h expect 78 check_new
     [[ $stderr == *HISTORY_AEG*DISTDB_HISTORY_AGE* ]]
     DISTDB_LISTN=127.0.0.1:0 expect 78 check --bootstrap
     [[ $stderr == *DISTDB_LISTN*DISTDB_LISTEN* ]]
@@ -162,6 +163,6 @@ END
 }
 
 @test "no log level hides a warning about a setting" {
-    DISTDB_HISTORY_AEG=1h expect 0 check --listen 127.0.0.1:0 --bootstrap --log-level error
-    [[ $stderr == *DISTDB_HISTORY_AGE* ]]
+    DISTDB_HISTORY_MAX_DAYS=1 expect 0 check --listen 127.0.0.1:0 --bootstrap --log-level error
+    [[ $stderr == *'did you mean DISTDB_HISTORY_'* ]]
 }

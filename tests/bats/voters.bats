@@ -54,14 +54,14 @@ changes() {
     for node in node{4..7}; do join_at node1 "$node"; done
     stop node{4..6}
     kill_node node7
-    eventually answers_with 'node4?node5?node6?node7' ctl member prune --dry-run
+    eventually answers_with 'node4?node5?node6?node7' ctl member prune --down-for 0 --dry-run
     expect 7 ctl health
     expect 7 ctl member rotate-key --all
     refute ctl --timeout $((1 * slowness))s put c/k v --acks majority
     changes false prune --down-for 1h
-    changes false prune --dry-run
-    DISTDB_NODE=node2 changes true prune
-    changes false prune
+    changes false prune --down-for 0 --dry-run
+    DISTDB_NODE=node2 changes true prune --down-for 0
+    changes false prune --down-for 0
     eventually ctl health
     ctl put c/k v --acks all
 }

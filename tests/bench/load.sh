@@ -93,8 +93,9 @@ start_distdb() {
         [ $n = 1 ] || join=(--join "$(ctl member invite 2>/dev/null)")
         start_member $n "${join[@]}" "${flags[@]}"
         patiently ctl wait "members=$n"
+        ctl access allow @70000 admin --yes >/dev/null
         launch "${as[@]}" "$dir/distdb-etcd" --socket "$scene/node$n/control.sock" \
-            --daemon-user "$daemon_user" --listen "$loopback:2479$n"
+            --daemon-user "$daemon_user" --listen "$loopback:2479$n" --insecure
     done
     patiently has_voters "$members"
     [ "$backup" = yes ] || return 0

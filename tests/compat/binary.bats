@@ -28,7 +28,7 @@ put_binary() {
             [ "$($program get --binary 'b\x00')" = 2 ]
             [[ $($program lease show 7 --binary) == *'a\x00\xff'* && -z $($program list) ]]
             $program backup "$program-$1.backup"
-            [[ $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
+            [[ $1 = finalized || $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
             [[ $(ctl backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
         done
         for url in "${urls[@]}"; do

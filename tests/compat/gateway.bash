@@ -5,7 +5,7 @@
 # Starts the gateway in $bin beside a node, and sets $url.
 start_gateway() {
     local log=$dir/gateway-${#helpers[@]}.log
-    background "$bin/distdb-etcd" --node "$1" --listen 127.0.0.1:0 >"$log" 2>&1
+    background "$bin/distdb-etcd" --node "$1" --listen 127.0.0.1:0 --insecure >"$log" 2>&1
     eventually grep -q 'serving etcd clients' "$log"
     url=http://$(grep -m 1 -oP 'listen=\K127.0.0.1:[0-9]+' "$log")
 }

@@ -155,7 +155,7 @@ roll_without_log() {
 }
 
 is_finalized() {
-    [[ $(of "$1" status reason) != *'at version'* ]]
+    [[ $(of "$1" status reason) != *'at version '[1-4]* ]]
 }
 
 @test "an upgraded member raises a cluster in broadcast mode, which keeps its keys" {

@@ -30,6 +30,8 @@ serves_version() {
     done
     roll "$today" node1
     serves_version "$version"
+    ctl --node node1 put saved before
+    ctl --node node1 backup before.backup
     expect 0 ctl --node node2 upgrade finalize
     serves_version "$NEWEST"
     roll "$today" node1
@@ -41,8 +43,9 @@ serves_version() {
     eventually have_one_state node1 node2 node3
     # A backup is the way back.
     ctl --node node1 backup after.backup
-    bin=$released start_node back --restore after.backup
-    eventually holds back count "$(ctl --node node1 get count)"
+    bin=$released refused --node back --listen 127.0.0.1:0 --data-dir data-back --restore after.backup
+    bin=$released start_node back --restore before.backup
+    eventually holds back saved before
     release_returns_only_at_its_version
 }
 

@@ -13,7 +13,9 @@ QUICK=(client rolling)
 # The last commit that wrote data format 2.
 FORMAT2=df4fc9d
 # The released tests that run with a client and a daemon of different versions.
-MIXED=(manual raft_cli causal_cli data backup)
+MIXED=(raft_cli causal_cli data)
+# These too, unless the client is the released one: it can't read the backups of a new cluster.
+READING_BACKUPS=(manual backup)
 # Tests at a time. They mostly wait, but each runs a cluster, and some add a load.
 JOBS_MAX=3
 
@@ -28,7 +30,7 @@ step_client() {
 }
 
 step_rolling() {
-    beside_release rolling.bats old_versions.bats binary.bats addresses.bats broadcast.bats
+    beside_release rolling.bats old_versions.bats binary.bats addresses.bats broadcast.bats services.bats
 }
 
 step_jobs() {
@@ -45,6 +47,7 @@ step_old-client() {
 }
 
 step_new-client() {
+    MIXED+=("${READING_BACKUPS[@]}")
     mixed distdbd
 }
 

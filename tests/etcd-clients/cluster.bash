@@ -59,7 +59,7 @@ launch_distdb() {
 
 launch_gateway() {
     serve "gateway$1" "$bin/distdb-etcd" --socket "$dir/run/$member_name$1/control.sock" \
-        --listen "127.0.0.1:${client_ports[$1]}"
+        --listen "127.0.0.1:${client_ports[$1]}" --insecure
 }
 
 has_three_voters() {

@@ -71,6 +71,7 @@ start_gateway() {
     operate "$1" <<END
 printf 'DISTDB_ETCD_%s\n' LISTEN=$NET.$1:2379 CLIENT_CA=/etc/distdb-etcd/ca.crt \
     CERT=/etc/distdb-etcd/gateway.crt KEY=/etc/distdb-etcd/gateway.key >/etc/distdb/node$1.etcd.env
+distdbctl access allow @distdb admin --yes >/dev/null
 systemctl enable --now distdb-etcd@node$1
 END
     urls[$1]=https://$NET.$1:2379

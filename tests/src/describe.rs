@@ -130,6 +130,7 @@ impl Names {
             Message::Broadcast(message) => message,
             Message::Raft(message) => return raft::message(message),
             Message::Causal(message) => return self.causal_message(message),
+            Message::Notice(notice) => return format!("{notice:?}"),
             Message::Probe(probe) => return self.probe(probe),
         };
         match message {

@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::cluster::hello::{Hello, Purpose};
+use common::cluster::limits::{Announced, MemberLimits};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
+use common::cluster::upgrade::Exposure;
+use common::config::{SocketAudience, StorageLimits};
 use common::modes::broadcast::doubt::Doubt;
 use common::modes::broadcast::message::{
     self, ComparisonReport, Heard, Heartbeat, RepairChunk, RepairChunkId, RepairContent,
     RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
 };
 use common::node::Message;
+use common::node::notices::{Faults, Notice};
 use common::peer::frame::{self, FrameError, Kind};
 use distdb_protocol::clock::version::Version;
-use distdb_protocol::identity::{ClusterId, Incarnation, NodeId};
+use distdb_protocol::identity::{ClusterId, Incarnation, InvitationId, NodeId};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::sizes::FRAME_BYTES_MAX;
@@ -81,6 +85,33 @@ fn a_probe_has_these_bytes() {
     let bytes = [3, 2, 1, 5, 1, 3, 0, 7, 0xac, 2, 1, 8, 2, 9];
     assert_eq!(postcard::to_stdvec(&probe).expect("no unsized part"), bytes);
     assert_eq!(postcard::from_bytes(&bytes), Ok(probe));
+}
+
+#[test]
+fn notices_keep_their_bytes() {
+    let limits = StorageLimits {
+        history_bytes: 1,
+        history_events: 2,
+        quota_bytes: Some(3),
+        memory_bytes: 4,
+        is_quota_default: true,
+        is_history_default: false,
+    };
+    let announced = Announced { node: NodeId(7), epoch: 8, limits };
+    let socket = SocketAudience { group: Some("g".to_owned()), is_open: false };
+    let faults = Faults { is_diverged: true, unknown_secret: Some(InvitationId(5)) };
+    for (notice, hex) in [
+        (Notice::Faults(faults), "0400 01 0105"),
+        (Notice::Stopped(Default::default()), "0401 00"),
+        (Notice::Exposure(Exposure { socket, has_guarded_gateway: true }), "0402 010167 00 01"),
+        (
+            Notice::Limits(MemberLimits([("n".parse().expect("a name"), announced)].into())),
+            "0403 01 016e 0708 01020103040100",
+        ),
+    ] {
+        let bytes = postcard::to_stdvec(&Message::Notice(notice)).expect("no unsized part");
+        assert_eq!(to_hex(&bytes), hex.replace(' ', ""));
+    }
 }
 
 #[test]

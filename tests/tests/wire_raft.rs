@@ -105,9 +105,17 @@ fn membership_keeps_its_bytes() {
     let name = name();
     let address = "n1:7101".to_owned();
     let ticket = Ticket { invitation: InvitationId(5), index: 6, is_proven: true };
-    let who = Newcomer { node: NodeId(7), name, key: Default::default(), address, ticket };
+    let who = Newcomer {
+        node: NodeId(7),
+        name,
+        key: Default::default(),
+        address,
+        ticket,
+        is_observer: false,
+    };
     let bytes = "07026e31 KEY 076e313a37313031 050601";
     assert_message(ModeMessage::Join(who.clone()), &format!("0103 {bytes}"));
+    assert_message(ModeMessage::JoinAsObserver(who.clone()), &format!("010b {bytes}"));
     let refused = ModeMessage::JoinRefused(Box::new(who), Refusal::for_now("r"));
     assert_message(refused, &format!("0104 {bytes} 0172 00"));
     assert_message(Message::Removed, "010005");

@@ -14,7 +14,7 @@ use clap::{Arg, Command};
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
     used: Vec<UsedEnvVariable>,
-    typos: Vec<String>,
+    typos: Vec<typos::Typo>,
 }
 
 #[derive(Debug, Clone)]
@@ -141,7 +141,12 @@ impl Variables {
                 )
             },
         );
-        self.typos.iter().cloned().chain(odd).collect()
+        self.typos.iter().map(|typo| typo.message.clone()).chain(odd).collect()
+    }
+
+    /// Describes the first variable whose whole name is a misspelling of a known one.
+    pub fn misspelled(&self) -> Option<String> {
+        self.typos.iter().find(|typo| typo.is_close).map(|typo| typo.message.clone())
     }
 
     /// Rewrites clap's error about an invalid value to name the variable, if the value came from

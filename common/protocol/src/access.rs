@@ -1,7 +1,8 @@
 //! Access control for the control socket.
 //!
 //! Rules can only grant permissions. They name a machine's local users and groups, so only the node
-//! that owns the socket can evaluate them. Without any rule, every user may do everything.
+//! that owns the socket can evaluate them. A user without a rule may do nothing. Only before
+//! [`STRICT_VERSION`] may every local user do everything, until a rule names one.
 //!
 //! A rule may also name a role, which applies to the clients of agents. A role has only the
 //! permissions that its rules grant. Rules for roles have no effect on local users.
@@ -15,6 +16,16 @@ use smol_str::SmolStr;
 
 use crate::identity::{NAME_BYTES_MAX, NodeName};
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
+
+/// The cluster version from which the rules always apply, a new rule can name a folder, and a
+/// gateway opens its port only if it authenticates its clients.
+#[doc(hidden)]
+pub const STRICT_VERSION: u32 = 6;
+
+/// The id of the `wait` for `stopping` of a gateway that would close its port at
+/// [`STRICT_VERSION`]. By this id, `upgrade finalize` finds such a gateway.
+#[doc(hidden)]
+pub const GUARDED_GATEWAY_ID: u64 = 0x0006_e7cd_e7cd;
 
 /// The maximum length of a user or group name in an access rule, in bytes.
 pub const WHO_BYTES_MAX: usize = 128;
@@ -128,18 +139,73 @@ pub struct AccessRule {
     pub rights: Vec<Right>,
     /// The key prefix that the rule covers; empty for all keys.
     pub prefix: String,
+    /// From cluster version 6, what a prefix that ends in a letter or digit covers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub covers: Option<Coverage>,
 }
 
-/// A set of access rules, indexed by subject (user, group or role) and then by key prefix.
-///
-/// Invariant: no inner map or set is empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules(BTreeMap<String, BTreeMap<String, BTreeSet<Right>>>);
+/// The keys that a rule for a name such as `config/web` covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Coverage {
+    /// That key, and the keys below `config/web/`.
+    Folder,
+    /// Also `config/webhooks/`. Only a rule from before cluster version 6 does so.
+    LongerNames,
+}
+
+/// Whether `prefix` ends in a letter or digit. All characters beyond ASCII count, because members
+/// must agree, whichever version of Unicode they know.
+pub(crate) fn ends_in_name(prefix: &str) -> bool {
+    prefix.ends_with(|last: char| last.is_ascii_alphanumeric() || !last.is_ascii())
+}
+
+/// The keys for which one rule grants a right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Scope<'a> {
+    pub who: &'a str,
+    /// All keys with this prefix are covered.
+    pub prefix: &'a str,
+    /// The key that names the folder `prefix`, if it is covered too.
+    pub key: Option<&'a str>,
+}
+
+impl<'a> Scope<'a> {
+    /// Whether the rule covers `key`.
+    pub fn has(self, key: &str) -> bool {
+        key.starts_with(self.prefix) || self.key == Some(key)
+    }
+
+    /// The prefix as it was written in the rule.
+    pub fn written(self) -> &'a str {
+        self.key.unwrap_or(self.prefix)
+    }
+}
+
+/// Rights by subject (user, group or role), and then by key prefix. No inner map or set is empty.
+type Table = BTreeMap<String, BTreeMap<String, BTreeSet<Right>>>;
+
+/// A set of access rules.
+#[derive(Debug, Clone, Default, Eq)]
+pub struct Rules {
+    prefixes: Table,
+    /// The rules with [`Coverage::Folder`], each under its prefix with a slash appended.
+    folders: Table,
+    /// Whether the cluster is at [`STRICT_VERSION`]. This is not stored with the rules.
+    #[doc(hidden)]
+    pub is_strict: bool,
+}
+
+impl PartialEq for Rules {
+    fn eq(&self, other: &Self) -> bool {
+        self.prefixes == other.prefixes && self.folders == other.folders
+    }
+}
 
 impl Rules {
-    /// Returns whether there are no rules, in which case every local user may do everything.
+    /// Returns whether there are no rules.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.prefixes.is_empty() && self.folders.is_empty()
     }
 
     /// Returns whether any rule names a local user or group, rather than a role.
@@ -147,117 +213,172 @@ impl Rules {
     pub fn has_local(&self) -> bool {
         // Checking the first and last name is enough. The map is sorted, so if both begin with
         // `role:`, so does every name between them.
-        let ends = [self.0.first_key_value(), self.0.last_key_value()];
-        ends.into_iter().flatten().any(|(who, _)| !who.starts_with(ROLE))
+        let ends = [&self.prefixes, &self.folders]
+            .map(|table| [table.first_key_value(), table.last_key_value()]);
+        ends.into_iter().flatten().flatten().any(|(who, _)| !who.starts_with(ROLE))
+    }
+
+    /// Returns whether local users need a rule.
+    #[doc(hidden)]
+    pub fn bind_local_users(&self) -> bool {
+        self.is_strict || self.has_local()
     }
 
     /// Returns a hash of the rules. Members with equal rules compute the same hash.
     #[doc(hidden)]
     pub fn digest(&self) -> u64 {
-        let bytes = postcard::to_stdvec(&self.0).expect("maps of texts have no unsized part");
-        xxhash_rust::xxh3::xxh3_64(&bytes)
+        let bytes = if self.is_strict {
+            postcard::to_stdvec(&(&self.prefixes, &self.folders))
+        } else {
+            postcard::to_stdvec(&self.prefixes)
+        };
+        xxhash_rust::xxh3::xxh3_64(&bytes.expect("maps of texts have no unsized part"))
     }
 
     /// The number of rules.
     pub fn len(&self) -> usize {
-        self.0.values().map(BTreeMap::len).sum()
+        self.prefixes.values().chain(self.folders.values()).map(BTreeMap::len).sum()
     }
 
     /// Iterates over all rules, sorted by subject and then by prefix.
     pub fn rows(&self) -> impl Iterator<Item = AccessRule> {
-        self.0.iter().flat_map(|(who, rules)| {
-            rules.iter().map(|(prefix, rights)| AccessRule {
-                who: who.clone(),
-                rights: rights.iter().copied().collect(),
-                prefix: prefix.clone(),
-            })
-        })
+        let mut rows = Vec::new();
+        for (table, is_folder) in [(&self.prefixes, false), (&self.folders, true)] {
+            for (scope, rights) in table.iter().flat_map(|rules| scopes(rules, is_folder)) {
+                let is_wide = self.is_strict && ends_in_name(scope.prefix);
+                let covers = is_wide.then_some(Coverage::LongerNames);
+                rows.push(AccessRule {
+                    who: scope.who.to_owned(),
+                    rights: rights.iter().copied().collect(),
+                    prefix: scope.written().to_owned(),
+                    covers: if is_folder { Some(Coverage::Folder) } else { covers },
+                });
+            }
+        }
+        rows.sort_by(|one, other| (&one.who, &one.prefix).cmp(&(&other.who, &other.prefix)));
+        rows.into_iter()
     }
 
-    /// Grants `rights` to `who` for the keys that start with `prefix`.
+    /// Grants `rights` to `who` for `prefix`. From [`STRICT_VERSION`], a prefix that ends in a
+    /// letter or digit names a folder, except for the rights that a stored rule grants for it.
     pub fn allow(&mut self, who: &str, rights: &[Right], prefix: &str) {
         for right in rights {
-            let rules = self.0.entry(who.to_owned()).or_default();
-            rules.entry(prefix.to_owned()).or_default().insert(*right);
+            let stored = self.prefixes.get(who).and_then(|rules| rules.get(prefix));
+            let is_new = stored.is_none_or(|held| !held.contains(right));
+            let is_folder = self.is_strict && ends_in_name(prefix) && is_new;
+            self.insert(who, *right, prefix, is_folder);
         }
     }
 
-    /// Revokes `rights` from the rule for `who` and `prefix`. `None` stands for all permissions or
-    /// all prefixes, respectively.
-    pub fn remove(&mut self, who: &str, rights: Option<&[Right]>, prefix: Option<&str>) {
-        let Some(rules) = self.0.get_mut(who) else { return };
-        rules.retain(|rule_prefix, held| {
-            if prefix.is_none_or(|prefix| prefix == rule_prefix) {
-                held.retain(|right| rights.is_some_and(|rights| !rights.contains(right)));
-            }
-            !held.is_empty()
-        });
-        self.0.retain(|_, rules| !rules.is_empty());
+    /// Adds one right of a rule, exactly as it was stored.
+    #[doc(hidden)]
+    pub fn insert(&mut self, who: &str, right: Right, prefix: &str, is_folder: bool) {
+        let (table, prefix) = if is_folder {
+            (&mut self.folders, format!("{prefix}/"))
+        } else {
+            (&mut self.prefixes, prefix.to_owned())
+        };
+        table.entry(who.to_owned()).or_default().entry(prefix).or_default().insert(right);
     }
 
-    /// Iterates over the rules that grant `right` to `user`, as pairs of subject and key prefix.
-    pub fn giving<'a>(
-        &'a self,
-        user: &'a User,
-        right: Right,
-    ) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let own = user.names.iter().filter_map(|name| self.0.get_key_value(name));
-        own.flat_map(move |(who, rules)| {
-            let giving = rules.iter().filter(move |(_, rights)| {
-                rights.contains(&right) || rights.contains(&Right::Admin)
+    /// Revokes `rights` from the rules for `who` and `prefix`. `None` stands for all permissions or
+    /// all prefixes, respectively.
+    pub fn remove(&mut self, who: &str, rights: Option<&[Right]>, prefix: Option<&str>) {
+        for (table, slash) in [(&mut self.prefixes, ""), (&mut self.folders, "/")] {
+            let Some(rules) = table.get_mut(who) else { continue };
+            rules.retain(|stored, held| {
+                if prefix.is_none_or(|prefix| stored.strip_suffix(slash) == Some(prefix)) {
+                    held.retain(|right| rights.is_some_and(|rights| !rights.contains(right)));
+                }
+                !held.is_empty()
             });
-            giving.map(|(prefix, _)| (who.as_str(), prefix.as_str()))
-        })
+            table.retain(|_, rules| !rules.is_empty());
+        }
+    }
+
+    /// Iterates over the rules that grant `right` to `user`.
+    pub fn giving<'a>(&'a self, user: &'a User, right: Right) -> impl Iterator<Item = Scope<'a>> {
+        let of = move |table: &'a Table, is_folder| {
+            let own = user.names.iter().filter_map(|name| table.get_key_value(name));
+            own.flat_map(move |rules| scopes(rules, is_folder))
+        };
+        let all = of(&self.prefixes, false).chain(of(&self.folders, true));
+        all.filter(move |(_, rights)| rights.contains(&right) || rights.contains(&Right::Admin))
+            .map(|(scope, _)| scope)
     }
 
     /// Returns whether `user` is subject to access checks. Root, the daemon's own user and users
-    /// with the `admin` permission are exempt. So are all local users, as long as no rule names a
-    /// local user or group.
+    /// with the `admin` permission are exempt. So are all local users, unless the rules
+    /// [bind them](Self::bind_local_users).
     pub fn limit(&self, user: &User) -> bool {
         !user.is_privileged
-            && (self.has_local() || user.is_role())
+            && (self.bind_local_users() || user.is_role())
             && self.giving(user, Right::Admin).next().is_none()
     }
 
-    /// Returns whether a rule grants `right` to `user` for `keys`, which is a key or a key prefix.
-    pub fn give(&self, user: &User, right: Right, keys: &str) -> bool {
-        self.giving(user, right).any(|(_, prefix)| keys.starts_with(prefix))
+    /// Returns whether a rule grants `right` to `user` for `key`.
+    pub fn give(&self, user: &User, right: Right, key: &str) -> bool {
+        self.giving(user, right).any(|scope| scope.has(key))
+    }
+
+    /// Returns whether a rule grants `right` to `user` for all keys with `prefix`.
+    pub fn give_all(&self, user: &User, right: Right, prefix: &str) -> bool {
+        self.giving(user, right).any(|scope| prefix.starts_with(scope.prefix))
     }
 
     /// Returns a filter for the keys under `prefix` that `user` may read, or `None` if the user may
     /// read none of them. This ignores exemptions such as root's, so call it only if `limit`
     /// returns `true` for the user.
+    ///
+    /// A rule for the folder `config/web` alone does not admit the prefix `config/web`. Its user
+    /// means the folder, and would not notice that the prefix matches more.
     pub fn visible(&self, user: &User, prefix: &str) -> Option<Visible> {
-        if self.give(user, Right::Read, prefix) {
+        if self.give_all(user, Right::Read, prefix) {
             return Some(Visible::default());
         }
         let below =
-            self.giving(user, Right::Read).filter(|(_, granted)| granted.starts_with(prefix));
-        let below: Vec<String> = below.map(|(_, granted)| granted.to_owned()).collect();
-        (!below.is_empty()).then(|| Visible(Some(Arc::new(below))))
+            || self.giving(user, Right::Read).filter(|scope| scope.written().starts_with(prefix));
+        below().find(|scope| scope.key != Some(prefix))?;
+        let parts = below().map(|scope| (scope.written().to_owned(), scope.prefix.to_owned()));
+        Some(Visible(Some(Arc::new(parts.collect()))))
     }
 }
 
-/// A filter for the keys that a user may read: a list of allowed key prefixes. The default value
-/// allows all keys.
+fn scopes<'a>(
+    (who, rules): (&'a String, &'a BTreeMap<String, BTreeSet<Right>>),
+    is_folder: bool,
+) -> impl Iterator<Item = (Scope<'a>, &'a BTreeSet<Right>)> {
+    rules.iter().map(move |(prefix, rights)| {
+        (Scope { who, prefix, key: prefix.strip_suffix('/').filter(|_| is_folder) }, rights)
+    })
+}
+
+/// A filter for the keys that a user may read: for each rule, its first key and its prefix. The
+/// default value allows all keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Visible(Option<Arc<Vec<String>>>);
+pub struct Visible(Option<Arc<Vec<(String, String)>>>);
 
 impl Visible {
     /// Returns the first key prefix, in sort order, that the user may read. Returns `None` if this
     /// filter allows all keys.
     pub fn first(&self) -> Option<&String> {
-        self.0.as_ref()?.iter().min()
+        self.0.as_ref()?.iter().map(|(first, _)| first).min()
     }
 
     /// Returns whether the user may read `key` or any later key. If not, a scan in key order can
     /// stop at `key`.
     pub fn reaches(&self, key: &str) -> bool {
-        self.shows(key) || self.0.iter().any(|all| all.iter().any(|prefix| key < prefix.as_str()))
+        self.shows(key)
+            || self.0.iter().any(|all| all.iter().any(|(_, prefix)| key < prefix.as_str()))
     }
 
     /// Returns whether the user may read `key`.
     pub fn shows(&self, key: &str) -> bool {
-        self.0.as_ref().is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
+        self.0.as_ref().is_none_or(|all| {
+            all.iter().any(|(first, prefix)| key == first || key.starts_with(prefix))
+        })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,7 +14,7 @@
 //! clock, modes: which writes were seen; the mode of each key
 //! access, invitation: access control; invitations to join
 //! key, value, term, time: basic types
-//! identity, sizes: names and ids; size limits
+//! identity, shell, sizes: names and ids; quoting for a shell; size limits
 //! ```
 //!
 //! Items that are hidden from this documentation are only for distdb's own server.
@@ -28,6 +28,8 @@ pub mod key;
 pub mod modes;
 pub mod ops;
 pub mod resolver;
+#[doc(hidden)]
+pub mod shell;
 pub mod sizes;
 pub mod term;
 pub mod time;

@@ -173,6 +173,14 @@ const _: () = assert!(
         < NODE_BYTES_MAX
 );
 
+/// Returns the size of a buffer that has `bytes` on a machine with 4 GiB of memory or more, and is
+/// smaller in proportion on a machine with `memory_bytes`.
+pub fn scaled(bytes: usize, memory_bytes: u64) -> usize {
+    const FULL_MIB: u16 = 4_096;
+    let mib = u16::try_from(memory_bytes >> 20).map_or(FULL_MIB, |mib| mib.min(FULL_MIB));
+    bytes / usize::from(FULL_MIB) * usize::from(mib)
+}
+
 /// Returns the length of the padded base64 encoding of `bytes` bytes.
 #[doc(hidden)]
 pub const fn base64(bytes: usize) -> usize {

@@ -43,7 +43,7 @@ pub use wait_reason::BootstrapWaitReason;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
+use distdb_protocol::identity::{ClusterId, InvitationId, NodeId, NodeName};
 use distdb_protocol::invitation::{Invitation, Verifier};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -160,6 +160,8 @@ pub enum Step {
     /// has no effect if the cluster already has a secret. The task keeps sending this step until
     /// the cluster has one.
     Offer(Verifier),
+    /// The node's `--secret-file` holds the secret with this id, or none.
+    Holds(Option<InvitationId>),
 }
 
 impl ClusterFormation {

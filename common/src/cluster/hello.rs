@@ -12,7 +12,7 @@ use crate::config::StorageLimits;
 /// The newest cluster version that this node supports. A cluster version fixes the formats of log
 /// entries, messages and files. The node uses a version only once the cluster has agreed on it
 /// ([`crate::node::Node::cluster_version`]).
-pub const PROTOCOL: u32 = 5;
+pub const PROTOCOL: u32 = 6;
 
 /// The oldest cluster version that this node serves: that of the previous release. A cluster at an
 /// older version still opens, and is raised to this one by itself.
@@ -74,13 +74,16 @@ pub struct Hello {
     /// out of the cluster. It then connects only to report that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_excluded: bool,
-    /// The sender's limits for history and quota. The daemon adds them.
+    /// The sender's limits for history and quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<StorageLimits>,
     /// Whether the sender understands incremental repair in broadcast mode. Every supported release
     /// does, so this tells it from an earlier one with the same protocol version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repairs_incrementally: bool,
+    /// Whether the sender runs with `--observer`. A joining node is then never given a vote.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_observer: bool,
 }
 
 /// A random number that a daemon picks at startup, to distinguish two processes of the same member.
@@ -216,6 +219,7 @@ impl Hello {
             is_excluded: false,
             limits: None,
             repairs_incrementally: true,
+            is_observer: false,
         }
     }
 
@@ -340,10 +344,14 @@ mod tests {
             asks_knowledge: true,
             process: Some(DaemonIncarnationId(u64::MAX)),
             is_excluded: true,
+            is_observer: true,
             limits: Some(StorageLimits {
                 history_bytes: u64::MAX,
                 history_events: u64::MAX,
                 quota_bytes: Some(u64::MAX),
+                memory_bytes: u64::MAX,
+                is_quota_default: false,
+                is_history_default: false,
             }),
             ..hello(1, &"n".repeat(NAME_BYTES_MAX), Some(1))
         };

@@ -50,6 +50,9 @@ pub struct Welcome {
     pub host: Member,
 }
 
+/// The beginning of the reason for which a node is refused if the member of its name is alive.
+pub const NAME_IN_USE: &str = "a running member is already named";
+
 /// Why a node may not join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {

@@ -1,10 +1,53 @@
 //! Decides whether a cluster can move to a later version: all members must be connected, and
 //! support it.
 
+use std::collections::BTreeSet;
+
+use distdb_protocol::access::is_who;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_store::kv::state::State;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::PROTOCOL;
+use crate::config::SocketAudience;
+
+/// The clients of one member that cluster version 6 could lock out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exposure {
+    pub socket: SocketAudience,
+    /// Whether a gateway is connected that has neither client certificates nor `--insecure`.
+    pub has_guarded_gateway: bool,
+}
+
+/// Decides whether the cluster can reach version 6 without locking anybody out. Returns the groups
+/// that must then become administrators.
+pub(crate) fn admins_to_keep(
+    members: &[(&NodeName, &Exposure)],
+    state: &State,
+) -> Result<Vec<String>, Failure> {
+    let names = |is_meant: fn(&Exposure) -> bool| {
+        let meant = members.iter().filter(|(_, exposure)| is_meant(exposure));
+        meant.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let gateways = names(|exposure| exposure.has_guarded_gateway);
+    if !gateways.is_empty() && !state.accounts.is_enabled() {
+        let message = format!("version 6 would close the port of the etcd gateway of {gateways}");
+        let hint = "give it --client-ca, enable etcd's authentication, or give it --insecure";
+        return Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint));
+    }
+    let open = names(|exposure| exposure.socket.is_open);
+    if !open.is_empty() && !state.rules.has_local() {
+        let message = format!(
+            "version 6 would lock out the users of the socket of {open}, which all can open"
+        );
+        let hint = "first give each user or group a rule, as in distdbctl access allow @GROUP admin \
+                    --yes, or distdbctl access allow USER read,write PREFIX/ --yes";
+        return Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint));
+    }
+    let groups = members.iter().filter_map(|(_, exposure)| exposure.socket.group.clone());
+    Ok(Vec::from_iter(groups.filter(|group| is_who(group)).collect::<BTreeSet<_>>()))
+}
 
 /// The state of an upgrade, as one member sees it.
 #[derive(Debug)]

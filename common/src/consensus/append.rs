@@ -9,7 +9,7 @@ use crate::consensus::free_space::{APPEND_BYTES_MAX, cost};
 use crate::consensus::log::{Entry, Payload};
 use crate::consensus::message::{Append, Appended, Message};
 use crate::consensus::replication::send;
-use crate::consensus::{Effects, Raft, SendTiming};
+use crate::consensus::{Effects, Raft, SendTiming, Standing};
 use crate::observe::Event;
 
 /// A response to AppendEntries that this follower has yet to send to the current leader, typically
@@ -79,7 +79,9 @@ impl Raft {
         let outcome = match self.accept_entries(prev, entries, has_space) {
             Ok(outcome) => outcome,
             Err(CommittedEntryConflict) => {
-                effects.observe(Event::Contradiction { from, index: prev.index.0 });
+                if self.standing != Standing::Diverged {
+                    effects.observe(Event::Contradiction { from, index: prev.index.0 });
+                }
                 // The leader contradicts a committed entry, so either the leader or this node was
                 // restored from an older copy. This node's state can't be trusted.
                 self.on_diverged(now, prev.index, effects);

@@ -29,9 +29,13 @@ const ID_BYTES: usize = 10;
 /// The largest encoded size of a member with its id.
 const MEMBER_BYTES: usize = ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>();
 
+/// The largest encoded size of a socket's group.
+const ADMIN_BYTES: usize = distdb_protocol::access::WHO_BYTES_MAX + 2;
+
 // A configuration must fit into a log entry, and into the first item of a snapshot.
 const _: () = assert!(
-    (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES + VOTING_BYTES) + REMOVED_MAX * ID_BYTES
+    (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES + VOTING_BYTES + ADMIN_BYTES)
+        + REMOVED_MAX * ID_BYTES
         < ITEM_BYTES_MAX / 2
 );
 
@@ -67,6 +71,7 @@ pub struct Configuration {
     /// that need a later version are not written or sent.
     version: u32,
     placement: VoterPlacement,
+    admins: Vec<String>,
     /// The ids of the members that vote. Cached, so that counting a majority need not scan all
     /// members, most of which may be observers.
     voters: Vec<NodeId>,
@@ -85,17 +90,22 @@ impl From<EncodedRaftConfiguration> for Configuration {
     fn from(
         EncodedRaftConfiguration { members, removed, seats, version }: EncodedRaftConfiguration,
     ) -> Self {
-        let ConfigVersionAndPlacement(version, placement) = version;
-        Self { members, removed, seats, version, placement, voters: Vec::new() }
+        let ConfigVersionAndPlacement(version, placement, admins) = version;
+        Self { members, removed, seats, version, placement, admins, voters: Vec::new() }
             .with_voters_recomputed()
     }
 }
 
 impl From<Configuration> for EncodedRaftConfiguration {
     fn from(
-        Configuration { members, removed, seats, version, placement, .. }: Configuration,
+        Configuration { members, removed, seats, version, placement, admins, .. }: Configuration,
     ) -> Self {
-        Self { members, removed, seats, version: ConfigVersionAndPlacement(version, placement) }
+        Self {
+            members,
+            removed,
+            seats,
+            version: ConfigVersionAndPlacement(version, placement, admins),
+        }
     }
 }
 
@@ -149,6 +159,16 @@ impl Configuration {
         Self { version, ..self }
     }
 
+    /// In the entry that raises the version to 6: the groups of the members' sockets, which become
+    /// administrators unless the cluster has access rules for users.
+    pub fn admins(&self) -> &[String] {
+        &self.admins
+    }
+
+    pub(crate) fn with_admins(self, admins: Vec<String>) -> Self {
+        Self { admins, ..self }
+    }
+
     /// How many members should vote.
     pub fn seats(&self) -> usize {
         self.seats
@@ -199,7 +219,9 @@ impl Configuration {
 
     /// An upper bound on this configuration's encoded size, in bytes.
     pub fn bytes(&self) -> usize {
-        MEMBER_BYTES * self.len() + ID_BYTES * (self.removed.len() + 1) + self.placement.bytes()
+        let admins = if self.admins.is_empty() { 0 } else { self.admins.len() + 1 };
+        let ids = ID_BYTES * (self.removed.len() + 1);
+        MEMBER_BYTES * self.len() + ids + self.placement.bytes() + admins * ADMIN_BYTES
     }
 
     /// Whether there are no members, as on a node that has not joined yet.
@@ -273,7 +295,7 @@ impl Configuration {
 
     /// The configuration after `change`; `None` if it changes nothing.
     pub fn after(&self, change: &Change) -> Option<Self> {
-        let mut next = self.clone();
+        let mut next = self.clone().with_admins(Vec::new());
         match change {
             Change::Add { node, name, key, is_observer } => {
                 let is_known = self.members.contains_key(node) || self.removed.contains(node);
@@ -370,7 +392,9 @@ impl Configuration {
         self.leader_zone().is_some() && self.leader_zone() == self.zone_of(node)
     }
 
-    pub(crate) fn with_leader_zone(&self, zone: Option<&str>) -> Self {
+    /// Returns this configuration with `zone` as the zone that is preferred for the leader.
+    #[must_use]
+    pub fn with_leader_zone(&self, zone: Option<&str>) -> Self {
         let mut next = self.clone();
         next.placement.leader_zone = zone.map(str::to_owned);
         next

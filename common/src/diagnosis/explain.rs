@@ -82,6 +82,9 @@ impl Node {
         };
         facts.extend(self.members_with_unsent_writes(now).map(|is| fact("causal", &is, false)));
         facts.extend(self.broadcast.divergence().map(|is| fact("broadcast", &is, false)));
+        facts.extend(self.member_faults().iter().map(|(what, is)| fact(what, is, false)));
+        facts.extend(self.quota_shortage().map(|is| fact("quota", &is, false)));
+        facts.extend(self.history_excess().map(|is| fact("history", &is, false)));
         facts.extend(self.awaited_agents());
         let has_leader = status.leader.is_some();
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
@@ -101,6 +104,9 @@ impl Node {
     /// when raft mode is down. Only modes that some prefix uses are named. Returns `None` if there
     /// is none.
     fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
+        if purpose != Some(Purpose::Read) && self.quota_shortage().is_some() {
+            return None;
+        }
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
         let causal = self.has_causal_keys() && self.check_causal().is_ok() && has_space;
         let broadcast = self.has_broadcast_keys() && self.broadcast.is_ready();
@@ -290,7 +296,7 @@ fn advice_on_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Optio
     let raft = raft_mode.raft();
     let mut next = advice.reconnect()?;
     if raft.absent_non_voters().next().is_some() {
-        next += "; if the absent non-voters are gone for good, run distdbctl member prune";
+        next += "; if the absent non-voters are gone for good, run distdbctl member prune --down-for DURATION";
     }
     Some(next)
 }
@@ -354,8 +360,9 @@ fn next_step(
         return advice.without_quorum(status);
     }
     if raft_mode.raft().write_blocker() == Some(WriteStallCause::Quota) {
-        let how = "delete keys, or raise the leader's --quota, which a quarter of its disk limits";
-        return Some(format!("{how}; distdbctl member transfer lets another member lead"));
+        let how = "delete keys, or raise --quota on all members; it is at most a quarter of the \
+                   disk, and by default a quarter of the smallest member's memory";
+        return Some(how.to_owned());
     }
     if !has_space {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());

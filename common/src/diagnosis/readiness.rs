@@ -128,6 +128,7 @@ impl Node {
         if !ok {
             return Check { ok, reason };
         }
+        let reported = self.member_faults().into_iter().map(|(_, fault)| fault);
         let led =
             self.raft_mode.as_ref().filter(|raft_mode| raft_mode.raft().write_blocker().is_some());
         let refusal = led.and_then(|raft_mode| {
@@ -136,11 +137,15 @@ impl Node {
                 .and_then(|()| raft_mode.commits_writes().map_err(str::to_owned))
                 .err()
         });
+        let refusal = refusal.or_else(|| {
+            self.quota_shortage().map(|detail| format!("the quota is used up: {detail}"))
+        });
         let votes = self.raft().and_then(|raft| raft.pending_vote(now));
         let links = self.raft().and_then(Raft::unlinked_voters);
         let faults = self.stopping_members().chain(refusal).chain(links).chain(votes);
-        let faults = faults.chain(self.members_with_unsent_writes(now));
-        let faults = faults.chain(self.broadcast.divergence());
+        let faults =
+            faults.chain(self.members_with_unsent_writes(now)).chain(self.history_excess());
+        let faults = faults.chain(self.broadcast.divergence()).chain(reported);
         let faults: Vec<_> = faults.collect();
         let ok = up == all && faults.is_empty();
         let reasons = self.lagging_members().chain(faults).chain([reason]);
@@ -160,10 +165,12 @@ impl Node {
     /// up.
     fn lagging_members(&self) -> impl Iterator<Item = String> {
         let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
-        members.filter(|(id, _)| !self.is_working(*id)).filter_map(|(id, member)| {
-            let progress =
-                self.progress_of(id).filter(|progress| *progress != MemberProgress::Down)?;
-            Some(format!("{} is {}", member.name, progress.in_words()))
-        })
+        members.filter(|(id, _)| !self.is_working(*id) && !self.has_diverged(*id)).filter_map(
+            |(id, member)| {
+                let progress =
+                    self.progress_of(id).filter(|progress| *progress != MemberProgress::Down)?;
+                Some(format!("{} is {}", member.name, progress.in_words()))
+            },
+        )
     }
 }

@@ -13,7 +13,6 @@ use distdb_protocol::ops::{self, line};
 use distdb_protocol::sizes;
 use distdb_protocol::time::Time;
 
-use crate::config::StorageLimits;
 use crate::diagnosis::zones;
 use crate::modes::raft::RaftMode;
 use crate::node::{HostFacts, Node};
@@ -75,9 +74,6 @@ impl Node {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
             Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
-        if let (Some(raft_mode), Some(limits)) = (&self.raft_mode, host.leader_limits) {
-            raft_mode.report_limits(limits, &mut status);
-        }
         let gives_advice = self.raft_mode.is_none() && host.out_of_service.is_none();
         if let Some(advice) = self.membership.upgrade_advice().filter(|_| gives_advice) {
             status.reason = format!("{}; {advice}", status.reason);
@@ -94,12 +90,6 @@ impl Node {
             peer.suspicion.get_or_insert(calm).hears_us = Some(false);
         }
         status
-    }
-
-    /// Returns this node's configured limits on the size of the key history and of the stored data.
-    /// While this node is the leader, its limits apply to the whole cluster.
-    pub fn storage_limits(&self) -> StorageLimits {
-        StorageLimits::from(&self.config.keeping)
     }
 
     /// Returns the answer to `status`, without what the daemon knows about its files and network

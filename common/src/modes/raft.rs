@@ -493,6 +493,9 @@ impl RaftMode {
                 }
             }
             Message::Join(newcomer) => self.as_leader(effects).on_join(from, newcomer),
+            Message::JoinAsObserver(newcomer) => {
+                self.as_leader(effects).on_join(from, Newcomer { is_observer: true, ..newcomer });
+            }
             Message::JoinRefused(newcomer, refusal) => {
                 self.leadership.on_join_refused(*newcomer, refusal);
             }

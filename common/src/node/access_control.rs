@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use distdb_protocol::access::{Right, Rules, User, Visible};
+use distdb_protocol::access::{AccessRule, Coverage, Right, Rules, User, Visible};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::access::{Inquiry, Verdict};
 use distdb_protocol::ops::admin::Purpose;
 use distdb_protocol::ops::cluster::{Explain, Fact};
 use distdb_protocol::ops::condition::Condition;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::needs::{Limited, Need};
+use distdb_protocol::ops::needs::{ANY_PREFIX, Limited, Need};
 use distdb_protocol::ops::reply::{Lease, Reply};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::watching::{Events, WatchEvent, WatchLine};
@@ -114,7 +114,11 @@ impl Node {
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
-                    return Err(limited.lacks("write, which `once` requires"));
+                    return Err(limited.lacks(
+                        "write, which `once` requires",
+                        Right::Write,
+                        ANY_PREFIX,
+                    ));
                 }
             }
         }
@@ -147,10 +151,11 @@ impl Node {
             request
             && let Some(lease) = own(keep_alive.lease)
             && !(lease.keys.is_empty() && lease.locks.is_empty())
-            && !rules.giving(user, Right::Write).any(|(_, prefix)| lease.has_key_below(prefix))
-            && !rules.giving(user, Right::Lock).any(|(_, prefix)| lease.has_claim_below(prefix))
+            && !rules.giving(user, Right::Write).any(|scope| lease.has_key_in(scope))
+            && !rules.giving(user, Right::Lock).any(|scope| lease.has_claim_in(scope))
         {
-            return Err(limited.lacks("write or lock for anything that the lease holds"));
+            let what = "write or lock for anything that the lease holds";
+            return Err(limited.lacks(what, "write,lock", ANY_PREFIX));
         }
         Ok(())
     }
@@ -169,7 +174,8 @@ impl Node {
         let denied = asked.filter(|(_, right)| !rules.give(user, *right, key.as_str()));
         let denied = denied.map(|(_, right)| right.to_string());
         let denied = denied.reduce(|first, second| format!("{first} and {second}"))?;
-        let Failure { message, hint, .. } = Limited { rules, user }.lacks(&denied);
+        let Failure { message, hint, .. } =
+            Limited { rules, user }.lacks(&denied, denied.replace(" and ", ","), key.as_str());
         let verdict = format!("access to {key} is denied: {message}");
         let mut facts = self.explain(now, args, host).facts;
         facts.insert(0, Fact { what: "access".to_owned(), is: message, ok: false });
@@ -191,16 +197,6 @@ impl Node {
             .is_some_and(|raft_mode| raft_mode.state().accounts.is_wrong_password(user, hash))
     }
 
-    /// Authorizes the watch of an etcd user, and removes that user from `request`. As in etcd, a
-    /// watch is checked only when it begins.
-    pub(super) fn authorize_watch(&self, request: &mut Request) -> Result<(), Failure> {
-        let (Some(user), Some(raft_mode)) = (request.take_etcd_user(), &self.raft_mode) else {
-            return Ok(());
-        };
-        self.mode_of("")?;
-        Ok(raft_mode.state().authorize(Some(&user), request)?)
-    }
-
     /// Refuses a write while this node can't apply committed log entries. Its copy of the access
     /// rules may then be outdated, and allow what has been revoked.
     ///
@@ -212,10 +208,9 @@ impl Node {
         // Still allow deleting keys in causal or broadcast mode. A full disk may be why this node
         // can't apply entries. Then only its own clients can free space, by deleting causal keys.
         //
-        // This is limited to local Unix users, and to clusters in which no access rule names a
-        // local user or group. There, all local users are administrators anyway.
+        // This is limited to local Unix users, while all of them are administrators anyway.
         let frees_space = matches!(request, Request::Delete(_))
-            && !raft_mode.state().rules.has_local()
+            && !raft_mode.state().rules.bind_local_users()
             && !user.is_role();
         let is_local = raft_mode.raft().leader().is_none() || frees_space;
         let is_refused =
@@ -292,9 +287,15 @@ impl Node {
             return Err(Failure::bad_request(format!("{who} can't be looked up on this machine")));
         };
         let rules = &raft_mode.state().rules;
-        let giving = rules.giving(user, *right).filter(|(_, prefix)| key.starts_with(prefix));
-        let closest = giving.max_by_key(|(_, prefix)| prefix.len()).filter(|_| !user.is_privileged);
-        let rule = rules.rows().find(|row| closest == Some((&row.who, &row.prefix)));
+        let giving = rules.giving(user, *right).filter(|scope| scope.has(key));
+        let closest = giving.max_by_key(|scope| scope.prefix.len()).filter(|_| !user.is_privileged);
+        let rule = closest.and_then(|scope| {
+            let is_folder = |row: &AccessRule| row.covers == Some(Coverage::Folder);
+            rules.rows().find(|row| {
+                (&*row.who, &*row.prefix, is_folder(row))
+                    == (scope.who, scope.written(), scope.key.is_some())
+            })
+        });
         let reason = match &rule {
             Some(rule) => {
                 let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();

@@ -9,7 +9,7 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::{Time, millis};
-use distdb_store::backup::{Contents, REVISION_GAP, Source};
+use distdb_store::backup::{Contents, REVISION_GAP, Source, VoterSettings};
 use distdb_store::causal::hybrid::SKEW_MS_MAX;
 use distdb_store::kv::journal::Journal;
 use distdb_store::kv::revision_jump::{index_from, revision_after};
@@ -50,6 +50,10 @@ impl Node {
             state: state.unwrap_or_else(|| State::new(self.config.mode)),
             causal: self.causal.as_ref().map(Causal::keys_now).unwrap_or_default(),
             broadcast: self.broadcast.store().clone(),
+            voters: self.raft().map(Raft::configuration).map(|members| VoterSettings {
+                seats: members.seats(),
+                leader_zone: members.leader_zone().map(str::to_owned),
+            }),
         })
     }
 
@@ -70,7 +74,7 @@ impl Node {
     /// Pass `None` when no backup is connected.
     pub fn keep_changes_after(&mut self, revision: Option<u64>) {
         if let Some(raft_mode) = &mut self.raft_mode {
-            raft_mode.journal().keep_after(revision);
+            raft_mode.journal().keep_after(revision, self.config.policy.memory_bytes);
         }
     }
 

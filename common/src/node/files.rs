@@ -56,7 +56,7 @@ use crate::storage::{Capacity, Disk, FreeSpace, Needed, Owner, TEMPORARY};
 pub const RECORD: &str = "node";
 
 /// The content of the `node` file. `has_log` becomes true once the log has been created.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct NodeIdentityRecord {
     identity: Identity,
     has_log: bool,
@@ -74,6 +74,10 @@ pub struct Storage<D: Disk> {
     /// The bytes available to each copy in the identity file, or `None` if that file does not
     /// exist. An update that fits needs no free disk space.
     record_slot: Option<usize>,
+    /// What the identity file holds.
+    record: Option<NodeIdentityRecord>,
+    /// The cluster version with which the identity file is marked; see [`Self::mark_version`].
+    log_version: u32,
     log: Option<Wal>,
     /// Raft's last saved term and vote, which every log frame repeats. `None` until Raft saves one.
     vote: Option<consensus::record::Record>,
@@ -165,9 +169,12 @@ impl<D: Disk> Storage<D> {
         self,
         convert: impl FnOnce(D) -> io::Result<(E, T)>,
     ) -> io::Result<(Storage<E>, T)> {
-        let Self { disk, segment_bytes, owner, record_slot, log, vote } = self;
+        let Self { disk, segment_bytes, owner, record_slot, log, vote, record, log_version } = self;
         let (disk, rest) = convert(disk)?;
-        Ok((Storage { disk, segment_bytes, owner, record_slot, log, vote }, rest))
+        Ok((
+            Storage { disk, segment_bytes, owner, record_slot, log, vote, record, log_version },
+            rest,
+        ))
     }
 
     /// Returns the disk that holds the files.

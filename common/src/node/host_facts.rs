@@ -7,8 +7,6 @@ use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::cluster::{Explain, Fact};
 use distdb_protocol::ops::status::PeerStatus;
 
-use crate::config::StorageLimits;
-
 /// What the daemon knows about its files and network links. The default value reports nothing.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -28,9 +26,6 @@ pub struct HostFacts {
     /// If set, the node is reported as not ready for this reason, whatever its protocols say. The
     /// daemon sets it while it is stopping, or has taken itself out of service (self-fencing).
     pub out_of_service: Option<String>,
-    /// The storage limits that the leader has announced. `None` if this node is the leader, or has
-    /// not heard them.
-    pub leader_limits: Option<StorageLimits>,
 }
 
 impl HostFacts {

@@ -105,7 +105,7 @@ impl Node {
         ticket: Option<Ticket>,
         effects: &mut Effects<Self>,
     ) -> Result<Reception, Refusal> {
-        let Hello { node, name, address, keys, .. } = hello.clone();
+        let Hello { node, name, address, keys, is_observer, .. } = hello.clone();
         if self.relation(node) == Relation::Removed {
             return Ok(Reception::Removed);
         }
@@ -123,13 +123,16 @@ impl Node {
         if self.is_connected(node) {
             return Err(Refusal::for_now("it is already connected"));
         }
+        if ticket.is_some_and(|ticket| ticket.is_proven) && !self.is_member(node) {
+            self.check_size_of(&hello)?;
+        }
         if let Some(joined) = self.name_of(node) {
             if *joined != name {
                 return Err(Denial::OtherName(joined.clone()).into());
             }
         } else if self.raft_mode.is_some() {
             let ticket = ticket.ok_or(Denial::Unknown)?;
-            let newcomer = Newcomer { node, name, key: keys.current, address, ticket };
+            let newcomer = Newcomer { node, name, key: keys.current, address, ticket, is_observer };
             let outcome = self.with_raft_mode(effects, |raft_mode, inner| {
                 raft_mode.receive(now, newcomer, inner)
             });

@@ -204,6 +204,7 @@ impl Node {
 pub(super) fn traffic_of(message: &Message) -> InboundPeerTrafficKind {
     match message {
         Message::Probe(_)
+        | Message::Notice(_)
         | Message::Raft(raft::message::Message::Raft(consensus::message::Message::Health(_)))
         | Message::Broadcast(
             broadcast::message::Message::Heartbeat(_) | broadcast::message::Message::Compare(..),

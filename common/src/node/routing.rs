@@ -28,6 +28,7 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let permitted = self.permit(&mut call);
+        let permitted = permitted.and_then(|()| self.check_size_for_raise(&call.request));
         if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &mut call.request)) {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
@@ -123,6 +124,7 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
+        let target = target.and_then(|mode| self.check_clients(&call, mode).map(|()| mode));
         // In causal and broadcast mode, refuse a request that needs a newer cluster version. In
         // raft mode that check is left to the leader, because this node's copy of the version may
         // be outdated.
@@ -130,7 +132,8 @@ impl Node {
             Mode::Raft => Ok(mode),
             Mode::Broadcast | Mode::Causal => {
                 check_key_is_text(&call.request, mode)?;
-                self.check_version(&call.request).map(|()| mode)
+                self.check_version(&call.request)?;
+                self.check_quota(&call, mode).map(|()| mode)
             }
         });
         match target {
@@ -293,8 +296,25 @@ impl Node {
         mut call: Call,
         effects: &mut Effects<Self>,
     ) -> Option<Result<Reply, Failure>> {
-        let authorized = self.authorize_watch(&mut call.request);
-        if let Err(failure) = authorized.and_then(|()| self.check_version(&call.request)) {
+        let etcd_watch = match self.authorize_watch(&mut call.request) {
+            Ok(watch) => watch,
+            Err(failure) => return Some(Err(failure)),
+        };
+        let outcome = self.execute_locally(now, id, call, effects);
+        if let (Some(watch), Some(Ok(Reply::Watch(_)))) = (etcd_watch, &outcome) {
+            self.etcd_watches.track(id, watch);
+        }
+        outcome
+    }
+
+    fn execute_locally(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        call: Call,
+        effects: &mut Effects<Self>,
+    ) -> Option<Result<Reply, Failure>> {
+        if let Err(failure) = self.check_version(&call.request) {
             return Some(Err(failure));
         }
         let name = call.request.name();

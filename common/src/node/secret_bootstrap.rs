@@ -1,13 +1,11 @@
-//! A node's uses of a cluster secret: it creates a cluster, registers the secret there, and lets a
-//! reinstalled machine take the name of a member that stays absent.
+//! A node's uses of a cluster secret: it creates a cluster, and registers the secret there.
 
-use distdb_protocol::identity::{ClusterId, NodeId, NodeName};
-use distdb_protocol::invitation::{Invitation, Ticket, Verifier};
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::invitation::{Invitation, Verifier};
 use distdb_protocol::time::Time;
 use distdb_store::kv::command::Command;
 
 use crate::cluster::forming::Step;
-use crate::cluster::joining::Refusal;
 use crate::node::Node;
 use crate::step::Effects;
 
@@ -19,6 +17,7 @@ impl Node {
                 self.with_membership(effects, |membership| membership.wait_for(reason));
             }
             (Step::Offer(secret), Some(_)) => self.offer_secret(secret, effects),
+            (Step::Holds(secret), _) => self.notices.set_secret(secret),
             (Step::Create(_) | Step::Wait(_), Some(_)) | (Step::Offer(_), None) => {}
         }
     }
@@ -48,41 +47,5 @@ impl Node {
                 membership.spread(Invitation::of_secret(secret));
             });
         }
-    }
-
-    /// Checks whether a joining node may take the name of an existing member, and so replace it. A
-    /// node that joins with the cluster secret may do so only after that member has been absent for
-    /// `--replace-after`. Otherwise two machines with the same name would keep evicting each other.
-    ///
-    /// This runs on the member that the joining node contacts, and again on the leader.
-    pub(super) fn check_name_takeover(
-        &mut self,
-        now: Time,
-        (node, name): (NodeId, &NodeName),
-        ticket: Ticket,
-    ) -> Result<(), Refusal> {
-        let has_secret =
-            self.invitations().get(ticket.invitation).is_some_and(Invitation::is_secret);
-        let holder = match self.raft() {
-            Some(raft) => raft.configuration().named(name),
-            None => self.membership.members().named(name).map(|member| member.id),
-        };
-        let Some(holder) =
-            holder.filter(|holder| ticket.is_proven && has_secret && *holder != node)
-        else {
-            return Ok(());
-        };
-        let connected = self.membership.peers().len() + 1;
-        let reason = if holder == self.config.node || self.is_connected(holder) {
-            format!("a running member is already named {name}; give this node another --node")
-        } else if self.membership.absence(now, holder) < self.config.policy.replace_after {
-            let after = humantime::format_duration(self.config.policy.replace_after);
-            format!("this node replaces the member {name} once that has been absent for {after}")
-        } else if self.raft_mode.is_none() && 2 * connected <= self.membership.members().len() {
-            format!("the member {name} can't be replaced while no majority is connected")
-        } else {
-            return Ok(());
-        };
-        Err(Refusal::for_now(reason))
     }
 }

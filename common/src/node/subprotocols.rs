@@ -48,12 +48,11 @@ impl Node {
             Message::Broadcast(message) => {
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
-            // Drop a forwarded request to join if it would take the name of a member that has not
-            // been absent for long enough. The joining node will retry.
-            Message::Raft(raft::message::Message::Join(newcomer))
-                if self
-                    .check_name_takeover(now, (newcomer.node, &newcomer.name), newcomer.ticket)
-                    .is_err() => {}
+            Message::Raft(
+                raft::message::Message::Join(ref newcomer)
+                | raft::message::Message::JoinAsObserver(ref newcomer),
+            ) if !self.may_take_name(now, from, newcomer, effects) => {}
+            Message::Notice(notice) => self.on_notice(from, notice),
             Message::Raft(message)
                 if message.is_plausible() && message.is_believable(self.raft_term()) =>
             {
@@ -159,7 +158,8 @@ impl Node {
         {
             causal.set_modes(&raft_mode.state().modes, raft_mode.state().revision);
         }
-        let state = raft_mode.state();
+        self.review_etcd_watches(effects);
+        let state = self.raft_mode.as_ref().expect("it has just taken a step").state();
         let sent_up_to = self.watches.position();
         self.waits.on_advance(sent_up_to, state);
         // These changes are committed on a majority, so watches need not wait for this node's disk.

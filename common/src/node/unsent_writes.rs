@@ -41,7 +41,8 @@ impl Node {
     }
 
     /// Refuses to remove a member if that could lose writes in causal mode. A write counts if no
-    /// other connected member has it, although it is old enough to have been replicated.
+    /// other connected member has it, although it is old enough to have been replicated. A member
+    /// that is down may have any writes, unless it has reported them at a clean stop.
     ///
     /// A forced removal is not checked. It is just rewritten in `request` as an ordinary removal.
     pub(super) fn check_removal(&self, now: Time, request: &mut Request) -> Result<(), Failure> {
@@ -53,6 +54,17 @@ impl Node {
             return Ok(());
         };
         let Ok(member) = self.membership.member_called(&removal.member) else { return Ok(()) };
+        let is_up = member.id == self.config.node || self.is_connected(member.id);
+        if !is_up && self.has_causal_keys() {
+            let held = self.writes_at_stop(member.id);
+            if held.is_some_and(|clock| causal.writes_only_at(member.id, clock) == 0) {
+                return Ok(());
+            }
+            let message =
+                format!("refused: {} is down, and may have unsent causal writes", member.name);
+            return Err(Failure::new(ErrorCode::ConditionFailed, message)
+                .with_hint("start it, so that it sends them, or discard them with --force"));
+        }
         let writes = causal.writes_against_removal(now, member.id);
         if writes == 0 {
             return Ok(());

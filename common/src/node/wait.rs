@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use distdb_protocol::access::GUARDED_GATEWAY_ID;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::Id;
@@ -96,6 +97,13 @@ impl ClientWaitConditions {
     fn is_idle(&self) -> bool {
         self.all.is_empty()
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
+    }
+
+    /// Whether a gateway is connected that would close its port at cluster version 6.
+    pub(super) fn has_guarded_gateway(&mut self) -> bool {
+        let is_gateway = |wait: &ConditionWaiter| wait.id == Some(Id::Unsigned(GUARDED_GATEWAY_ID));
+        let mut stop_waiters = self.waiting.get(&Condition::Stopping).into_iter().flatten();
+        stop_waiters.any(|request| self.all.find(request.connection, is_gateway).is_some())
     }
 
     pub(super) fn has_keys(&self) -> bool {

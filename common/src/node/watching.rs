@@ -224,6 +224,7 @@ impl Node {
             let failure = failure.with_hint("start a new watch");
             // Tell the client at which raft-mode revision this watch ended. A new watch in raft
             // mode can start there without missing a change.
+            self.etcd_watches.forget(request);
             let was_raft = watch.modes[0] == Mode::Raft;
             let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
             if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {
@@ -238,6 +239,7 @@ impl Node {
         error: Option<Failure>,
         effects: &mut Effects<Self>,
     ) {
+        self.etcd_watches.forget(request);
         let Some(mode) = self.watches.get(request).map(|watch| watch.modes[0]) else { return };
         let revision = self.revision_of(mode);
         if let Some(end) = self.watches.end(request, revision, error) {

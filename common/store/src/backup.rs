@@ -80,6 +80,15 @@ pub struct Contents {
     pub state: State,
     pub causal: causal::Snapshot,
     pub broadcast: broadcast::Store,
+    /// `None` if the cluster has no log, or the backup does not record them.
+    pub voters: Option<VoterSettings>,
+}
+
+/// The settings by which a cluster chooses its voters and its leader.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct VoterSettings {
+    pub seats: usize,
+    pub leader_zone: Option<String>,
 }
 
 impl Contents {
@@ -144,8 +153,9 @@ impl Contents {
             head.history.0 = head.revision + 1;
             head.counts.changes = 0;
         }
-        let agents = Some(self.agents()).filter(|agents| !agents.is_empty());
-        let mut writer = BackupSectionWriter::begin(&head, detail, agents.as_deref(), out)?;
+        let voters = self.voters.as_ref();
+        let agents = Some(self.agents()).filter(|agents| !agents.is_empty() || voters.is_some());
+        let mut writer = BackupSectionWriter::begin(&head, detail, agents.as_deref(), self, out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
         writer.add(keys.chain(history.into_iter().flatten()).map(BackupSectionItem::Part))?;

@@ -11,6 +11,8 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
+const PROBE_END: char = char::MAX;
+
 /// Fails unless the user may read all keys with `prefix`. A node silently omits the forbidden keys
 /// from a list.
 pub(crate) fn require_readable(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
@@ -25,7 +27,13 @@ pub(crate) fn require_readable(client: &mut CliNodeClient, prefix: &str) -> Resu
                 "{who} lacks the right read for the whole prefix {prefix:?}, so the result would \
                  be incomplete"
             );
-            Err(CliError { message, ..error })
+            // The node's hint grants the probe. Without its end, it grants the prefix.
+            let hint = if prefix.ends_with(char::is_alphanumeric) {
+                Some(format!("if only its folder is meant, ask for \"{prefix}/\""))
+            } else {
+                error.hint.as_ref().map(|hint| hint.replace(PROBE_END, ""))
+            };
+            Err(CliError { message, hint: hint.map(Into::into), ..error })
         }
         outcome => outcome.map(drop),
     }
@@ -58,9 +66,10 @@ fn denied_party(denial: &CliError) -> &str {
 /// exactly if they may read all keys with the prefix. Returns `None` if `selection` is a single
 /// key.
 ///
-/// The key is the prefix itself, because access rules match by prefix. The empty prefix is no valid
-/// key, so it is represented by U+10FFFF, which no rule names.
+/// The key is the prefix and U+10FFFF, which no rule names. The prefix alone may be a key that a
+/// rule for its folder covers, and serves only if it is too long to extend.
 pub(super) fn probe(selection: &Selection) -> Option<Key> {
     let Selection::Prefix(prefix) = selection else { return None };
-    Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()
+    let key = |text: &str| Key::try_from(text).ok();
+    key(&format!("{prefix}{PROBE_END}")).or_else(|| key(prefix))
 }

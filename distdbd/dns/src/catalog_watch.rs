@@ -1,5 +1,7 @@
-//! Keeps the catalog of services up to date with a watch. While the watch fails, queries are
-//! answered from the last known state.
+//! Keeps the catalog of services up to date with a watch.
+//!
+//! During an outage, queries are answered from the last known state. But if the server has lost its
+//! permission or its member, the cluster goes on without it, and they are answered with SERVFAIL.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,6 +34,11 @@ pub(crate) fn run(client: &Client, server: &DnsServer) {
     loop {
         let Err(error) = follow(client, server);
         let was_current = server.is_current.swap(false, Relaxed);
+        if matches!(error.code(), Some(ErrorCode::Denied | ErrorCode::Removed))
+            && server.catalog_mut().take().is_some()
+        {
+            tracing::error!("answering SERVFAIL until {PREFIX} can be read again: {error}");
+        }
         if reported.replace(error.kind()) != Some(error.kind()) || was_current {
             tracing::warn!("can't follow {PREFIX}, retrying: {error}");
         }

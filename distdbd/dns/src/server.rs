@@ -48,7 +48,7 @@ impl DnsServer {
         }
     }
 
-    /// Locks the catalog for reading. It is `None` until the services have been loaded.
+    /// Locks the catalog for reading. It is `None` while no services are loaded.
     pub(crate) fn catalog(&self) -> RwLockReadGuard<'_, Option<ServiceCatalog>> {
         self.catalog.read().expect("a panic ends the process")
     }

@@ -87,8 +87,8 @@ pub struct Args {
     #[arg(long, env = "DISTDB_ETCD_CLIENT_CRL", value_name = "FILE", alias = "client-crl-file")]
     pub client_crl: Option<PathBuf>,
 
-    /// Listen on a non-loopback address without client certificates: anyone who reaches the port
-    /// has access
+    /// Serve without client certificates, and on loopback also without etcd's authentication:
+    /// anyone who reaches the port has access
     #[arg(long, env = "DISTDB_ETCD_INSECURE", value_parser = switch)]
     pub insecure: bool,
 

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
+use distdb_protocol::access::{GUARDED_GATEWAY_ID, STRICT_VERSION};
 use distdb_protocol::client::pipeline::id_of;
 use distdb_protocol::client::{Error, ErrorKind, decode};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::agents::AGENT;
 use distdb_protocol::ops::condition::Condition;
+use distdb_protocol::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::{Call, Request};
@@ -27,7 +29,7 @@ use crate::node::{CallContext, NodeHandle, TIMEOUT, stopping};
 
 /// How often the status of a daemon with a leader is polled. If the daemon exits, the closed
 /// connection shows that at once, without a poll.
-const POLL: Duration = Duration::from_millis(500);
+pub(crate) const POLL: Duration = Duration::from_millis(500);
 
 /// How often the daemon is polled while it is absent, not ready, or without a leader.
 pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
@@ -53,6 +55,10 @@ const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
 /// request on the monitoring connection has an id, so this identifies the answer.
 const STOP_NOTICE: u64 = 1;
 
+/// The kind of the error with which the gateway keeps its port closed, because every local user
+/// could use it.
+pub(crate) const UNAUTHENTICATED: ErrorKind = ErrorKind::Node(ErrorCode::ConditionFailed);
+
 /// The connection on which the gateway polls distdbd's status.
 ///
 /// When the daemon shuts down, it first waits briefly for this connection to close, and keeps
@@ -62,6 +68,8 @@ pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
+    /// Whether the gateway has neither client certificates nor `--insecure`.
+    is_guarded: bool,
     /// Whether the daemon is an agent: it stores no keys, and only relays requests to a cluster
     /// member. An agent is not in the member list, so the gateway publishes no client URLs for it.
     pub(crate) is_agent: bool,
@@ -72,15 +80,45 @@ pub(crate) struct DaemonConnection {
 
 impl DaemonConnection {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
-    pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
+    pub(crate) async fn connect(
+        config: &Config,
+        is_guarded: bool,
+    ) -> Result<(Self, Status), Error> {
         let (lines, writer) = NodeLineReader::open(config, &mut 0)?;
-        let mut daemon =
-            Self { lines, writer, is_stopping: false, is_agent: false, returned_at: None };
+        let mut daemon = Self {
+            lines,
+            writer,
+            is_stopping: false,
+            is_guarded,
+            is_agent: false,
+            returned_at: None,
+        };
         let wait = Call::new(Request::Wait(Condition::Stopping));
-        daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
+        daemon.send(&Call { id: Some(Id::Unsigned(daemon.stop_notice())), ..wait }).await;
         let status = if_ready(daemon.request(Request::Status).await?)?;
+        daemon.check_authentication(&status).await?;
         daemon.is_agent = status.role == AGENT;
         Ok((daemon, status))
+    }
+
+    fn stop_notice(&self) -> u64 {
+        if self.is_guarded { GUARDED_GATEWAY_ID } else { STOP_NOTICE }
+    }
+
+    /// Fails with [`UNAUTHENTICATED`] if nothing would authenticate the gateway's clients.
+    async fn check_authentication(&mut self, status: &Status) -> Result<(), Error> {
+        let version = status.raft.as_ref().map_or(0, |raft| raft.cluster_version);
+        if !self.is_guarded || version < STRICT_VERSION {
+            return Ok(());
+        }
+        let query = AuthQuery { ask: AuthQuestion::Status, read: Some(Read::Stale) };
+        if self.request::<AuthFacts>(Request::EtcdAuth(query)).await?.enabled {
+            return Ok(());
+        }
+        let message = "the port stays closed, because every local user would get this user's \
+            access; require client certificates with --client-ca, enable etcd's authentication, or \
+            give --insecure (see distdbctl help etcd)";
+        Err(Error::new(UNAUTHENTICATED, message))
     }
 
     /// Waits until the daemon closes the connection. If the daemon announces its shutdown
@@ -136,6 +174,12 @@ impl DaemonConnection {
     /// tells an election from a member that was removed from the cluster, which refuses the read.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.request(Request::Status).await?;
+        // Whether a node that is not ready can go on serving is decided below.
+        if let Err(error) = self.check_authentication(&status).await
+            && error.kind() != ErrorKind::Node(ErrorCode::NotReady)
+        {
+            return Err(error);
+        }
         let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
         self.returned_at = is_returning.then(|| self.returned_at.unwrap_or_else(Instant::now));
         if self.returned_at.is_some_and(|at| at.elapsed() < RETURN_GRACE) {
@@ -169,7 +213,7 @@ impl DaemonConnection {
     /// A successful answer to that long-poll sets `is_stopping`.
     async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let line = self.lines.next().await.map_err(|_| closed())?;
-        if id_of(&line) != Some(STOP_NOTICE) {
+        if id_of(&line) != Some(self.stop_notice()) {
             return Ok(Some(line));
         }
         self.is_stopping = decode::result::<IgnoredAny>(&line).is_ok();

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::permissions;
 use crate::args::{Args, NO_URL};
-use crate::daemon::{self, DaemonConnection, POLL_EAGER};
+use crate::daemon::{self, DaemonConnection, POLL, POLL_EAGER, UNAUTHENTICATED};
 use crate::metrics;
 use crate::node::{GatewaySettings, NodeHandle};
 use crate::server::{self, SharedServerState};
@@ -114,9 +114,10 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Gatewa
     }
     warn_of_risks(args);
     let mut is_first = true;
+    let is_guarded = args.client_ca.is_none() && !args.insecure;
     loop {
         let opened = async {
-            let (daemon, status) = await_daemon(&config, is_first).await?;
+            let (daemon, status) = await_daemon(&config, is_first, is_guarded).await?;
             check_mode(&status)?;
             Ok((daemon, status, port.open().await))
         };
@@ -125,9 +126,6 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Gatewa
         let settings = settings(args, config.clone(), port.address, &daemon, &status);
         let urls = settings.client_urls.join(",");
         let node = Arc::new(NodeHandle::new(settings, &status, server.read_budget()));
-        if is_first && args.client_ca.is_none() && !args.is_exposed() {
-            stop.run_until_cancelled(permissions::warn_if_unrestricted(&node)).await;
-        }
         tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
         current.send_replace(Some(Arc::clone(&node)));
@@ -189,10 +187,11 @@ fn report_loss(error: &Error) -> Duration {
 async fn await_daemon(
     config: &Config,
     is_first: bool,
+    is_guarded: bool,
 ) -> Result<(DaemonConnection, Status), GatewayRunError> {
     let mut reported = None;
     loop {
-        let error = match DaemonConnection::connect(config).await {
+        let error = match DaemonConnection::connect(config, is_guarded).await {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
@@ -203,13 +202,18 @@ async fn await_daemon(
             return Err(GatewayRunError::Configuration(anyhow!("{}; {advice}", error.message())));
         }
         if reported.replace(kind) != Some(kind) {
-            let text = format!("waiting for the daemon: {}", error.message());
-            tracing::info!("{text}");
+            let mut text = error.message().to_owned();
+            if kind == UNAUTHENTICATED {
+                tracing::error!("{text}");
+            } else {
+                text.insert_str(0, "waiting for the daemon: ");
+                tracing::info!("{text}");
+            }
             // Report readiness to systemd now: a cluster may take any time to reach a majority, and
             // the unit's start would time out.
             notify(&[NotifyState::Ready, NotifyState::Status(&text)]);
         }
-        sleep(POLL_EAGER).await;
+        sleep(if kind == UNAUTHENTICATED { POLL } else { POLL_EAGER }).await;
     }
 }
 

@@ -7,3 +7,4 @@ pub(crate) mod backlog;
 pub(crate) mod read_budget;
 pub(crate) mod requests;
 pub(crate) mod response;
+mod txn_size;

@@ -46,8 +46,7 @@ impl AgentClientListener {
         descriptors: usize,
         state: watch::Receiver<UplinkState>,
     ) -> Self {
-        let budget =
-            ClientMemoryBudget::with_user_limit(descriptors.min(CONNECTIONS_MAX), args.user_limit);
+        let budget = ClientMemoryBudget::of_daemon(descriptors.min(CONNECTIONS_MAX), args);
         Self { budget, state }
     }
 

@@ -93,11 +93,17 @@ pub(crate) struct AgentWelcome {
     /// during a short wait for a new leader. If false, the agent looks for a better member.
     pub(crate) is_fresh: bool,
     pub(crate) role: NodeName,
+    /// The role that the agent's token is for, if the member knows the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token_role: Option<NodeName>,
     pub(crate) cluster: ClusterId,
     /// The index of the log entry that enrolled the agent.
     pub(crate) index: u64,
     pub(crate) secret: AgentSharedSecret,
 }
+
+/// Stands for the absence of a token in [`StoredAgentEnrolment::accepted`].
+pub(crate) const NO_TOKEN: InvitationId = InvitationId(0);
 
 /// What an enrolled agent stores on its disk to find and authenticate the members after a restart.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -114,6 +120,10 @@ pub(crate) struct StoredAgentEnrolment {
     /// Whether the cluster has refused this agent permanently. Only a new token can enrol it again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_refused: bool,
+    /// The last token that was found to agree with this enrolment, or that the agent had when it
+    /// began to record this. Only another token is checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<InvitationId>,
 }
 
 /// The identity and the settings that an agent presents to a member.
@@ -128,6 +138,25 @@ pub(crate) struct AgentCredentials {
 }
 
 impl AgentCredentials {
+    /// Returns why the agent can't obey its new token, if `welcome` continues its old enrolment.
+    pub(super) fn token_conflict(&self, welcome: &AgentWelcome) -> Option<String> {
+        let enrolled = self.enrolled.as_ref()?;
+        let accepted = enrolled.accepted?;
+        let token = self.token.as_ref().filter(|token| token.invitation != accepted)?;
+        let AgentWelcome { cluster, role, token_role, .. } = welcome;
+        let wanted = if token.cluster == *cluster {
+            format!("the role {}", token_role.as_ref().filter(|wanted| *wanted != role)?)
+        } else {
+            format!("the cluster {}", token.cluster)
+        };
+        Some(format!(
+            "the new token is for {wanted}, but this agent has the role {role} in the cluster \
+             {cluster}; to use the token, run distdbctl member revoke {} there, and start the \
+             agent again; to stay, remove the token",
+            self.name
+        ))
+    }
+
     /// Connects to the member at `address`, and requests a link. Network errors become temporary
     /// refusals.
     pub(crate) async fn apply(

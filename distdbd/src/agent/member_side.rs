@@ -51,6 +51,10 @@ use crate::peers::{PeerInput, SharedPeerState, member_of};
 /// at once.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 
+/// How long an enrolled agent waits for this member to apply the entry that has issued its new
+/// token. Only then can the member tell the token's role.
+const TOKEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// At shutdown, how long the link to an agent stays open after the event loop has stopped, to
 /// deliver the last replies.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
@@ -181,6 +185,10 @@ impl MemberSideAgentServer {
             };
             Ok((enrolment, agent, permit))
         });
+        let token_role = claim.as_ref().or(used_claim.as_ref()).and_then(|claim| {
+            self.prove(claim, &binding)?;
+            self.registry.borrow().agents.role_of(claim.invitation).cloned()
+        });
         let secrets = admitted.iter().flat_map(|(enrolment, ..)| enrolment.secrets);
         let proofs = secrets.map(|secret| proof::of_holder(&secret.0, &binding));
         let proofs = proofs.chain(claim.and_then(|claim| self.prove(&claim, &binding))).collect();
@@ -190,6 +198,7 @@ impl MemberSideAgentServer {
                 is_fresh: self.registry.borrow().keeps_agents
                     && self.clients.admits(agent, clients.unwrap_or(0).saturating_add(1)),
                 role: enrolment.role.clone(),
+                token_role,
                 cluster,
                 index: enrolment.index,
                 secret: enrolment.secrets[0],
@@ -263,9 +272,10 @@ impl MemberSideAgentServer {
                 let request = AgentEnrolRequest { invitation, ..request.clone() };
                 let verdict = agents.judge(&request, enrolled, now, logged);
                 if let AgentVerdict::Enrolled(known) = verdict {
-                    return Ok(known.clone());
-                }
-                if registry.applied_index >= needed {
+                    if registry.applied_index >= needed || begun.elapsed() > TOKEN_WAIT_MAX {
+                        return Ok(known.clone());
+                    }
+                } else if registry.applied_index >= needed {
                     if let Some(refusal) = self.refusal(&registry, &request, verdict, claim) {
                         return Err(refusal);
                     }

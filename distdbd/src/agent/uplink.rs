@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
 use distdb_store::kv::agents::AgentSharedSecret;
 use rand::seq::SliceRandom;
@@ -25,7 +26,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::agent::handshake::{AgentCredentials, AgentWelcome, StoredAgentEnrolment};
+use crate::agent::handshake::{AgentCredentials, AgentWelcome, NO_TOKEN, StoredAgentEnrolment};
 use crate::agent::link_state::{ClientAwaitingUplink, UplinkState};
 use crate::agent::member_search::{AgentToMemberLink, UplinkErrorsByAddress, search};
 use crate::agent::tunnel::{BEAT_INTERVAL, TunnelControl};
@@ -78,16 +79,23 @@ impl AgentUplink {
         (Self { credentials, seeds, election_timeout, state, enrolment_to_save }, states)
     }
 
-    /// Keeps the agent connected to a member, normally forever. It returns an error only if a new
-    /// agent can't enrol, because the cluster has refused it permanently.
+    /// Keeps the agent connected to a member, normally forever. It returns an error only if the
+    /// cluster refuses a new agent permanently, or if a new token contradicts the enrolment.
     pub(super) async fn run(mut self) -> DaemonError {
         let mut found = search(self.credentials.clone(), self.addresses(None)).await;
         loop {
             let refusals = match found {
-                Ok(link) => {
-                    found = self.use_link(link).await;
-                    continue;
-                }
+                Ok(link) => match self.credentials.token_conflict(&link.welcome) {
+                    None => {
+                        found = self.use_link(link).await;
+                        continue;
+                    }
+                    Some(conflict) if link.welcome.is_fresh => {
+                        return DaemonError::Configuration(anyhow!(conflict));
+                    }
+                    // This member may have missed a revocation, or be left over from a restore.
+                    Some(conflict) => [(link.address, Refusal::for_now(conflict))].into(),
+                },
                 Err(refusals) => refusals,
             };
             self.report_refusals(refusals);
@@ -236,8 +244,10 @@ impl AgentUplink {
         }
     }
 
-    fn on_welcome(&mut self, &AgentWelcome { cluster, index, secret, .. }: &AgentWelcome) {
+    fn on_welcome(&mut self, welcome: &AgentWelcome) {
+        let &AgentWelcome { cluster, index, secret, .. } = welcome;
         let AgentCredentials { name, token, enrolled, .. } = self.credentials.clone();
+        let presented = token.as_ref().map_or(NO_TOKEN, |token| token.invitation);
         let invitation =
             token.filter(|token| token.cluster == cluster).map(|token| token.invitation);
         let enrolled =
@@ -250,7 +260,11 @@ impl AgentUplink {
                     secret,
                     members: Arc::default(),
                     is_refused: false,
+                    accepted: Some(presented),
                 },
+                Some(known) if known.accepted.is_none() || welcome.token_role.is_some() => {
+                    StoredAgentEnrolment { accepted: Some(presented), ..known }
+                }
                 Some(known) => known,
             };
         self.update_enrolment(Some(enrolled));
@@ -264,12 +278,6 @@ impl AgentUplink {
         let Some(known) = self.credentials.enrolled.clone() else { return };
         let token = self.credentials.token.as_ref().filter(|token| token.cluster == known.cluster);
         let invitation = token.map(|token| token.invitation).or(known.invitation);
-        if invitation != known.invitation {
-            tracing::warn!(
-                "this agent is enrolled already, and will never use this token; to change its \
-                 role, run distdbctl member revoke, and only then give it another token"
-            );
-        }
         self.update_enrolment(Some(StoredAgentEnrolment { invitation, members, secret, ..known }));
     }
 

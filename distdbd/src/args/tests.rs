@@ -96,9 +96,10 @@ fn settings(flags: &str) -> Result<DaemonArgs, clap::Error> {
 #[test]
 fn ordinary_spellings_give_the_same_settings() {
     let plain = "--mode causal --fsync never --log json --log-level warn --quota 1536M \
-                 --election-timeout 1500ms --at 2026-01-31T11:00:00Z";
+                 --election-timeout 1500ms";
     let typed = "--mode Causal --fsync NEVER --log JSON --log-level Warning --quota 1.5gb \
-                 --election-timeout 1.5 --at 2026-01-31T12:00+01:00";
+                 --election-timeout 1.5";
+    assert_eq!(moment("2026-01-31T12:00+01:00"), Ok(Moment::UnixMs(1_769_857_200_000)));
     assert_eq!(
         format!("{:?}", settings(typed).expect("valid settings")),
         format!("{:?}", settings(plain).expect("valid settings"))

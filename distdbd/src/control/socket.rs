@@ -3,7 +3,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,6 +16,9 @@ use tokio::io::{Interest, Ready};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 
+use common::config::SocketAudience;
+
+use crate::control::user_lookup;
 use crate::directories::{SocketDir, file_id};
 
 /// The longest path that fits into the address of a Unix socket.
@@ -141,6 +144,14 @@ impl ControlSocket {
         let socket =
             Self { directory, access, file, checked, has_failed: false, successors: sender };
         Ok((socket, ControlListener { current, successors }))
+    }
+
+    /// Returns who can open the socket. This may block, to look up the name of its group.
+    pub(crate) fn audience(&self) -> SocketAudience {
+        let file = self.directory.path.join(NAME).metadata();
+        let gid = file.ok().map(|file| file.gid()).filter(|_| self.access.mode & 0o020 != 0);
+        let group = gid.and_then(|gid| user_lookup::group_names(gid).next());
+        SocketAudience { group, is_open: self.access.mode & 0o002 != 0 }
     }
 
     /// Runs `replay`, the log replay at startup, while a `.starting` file exists next to the

@@ -100,7 +100,7 @@ fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
     User { actor, names, is_privileged: is_privileged(uid) }
 }
 
-fn group_names(gid: u32) -> impl Iterator<Item = String> {
+pub(super) fn group_names(gid: u32) -> impl Iterator<Item = String> {
     let name = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map(|group| group.name);
     if name.is_none() {
         warn_if_static("gid", gid);

@@ -41,7 +41,6 @@ impl Driver {
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
-        host.leader_limits = self.leader_limits();
         host.warnings = self.findings();
         host.warnings.extend(self.forgotten_flag());
         let better = shared.addresses.better();
@@ -138,7 +137,6 @@ impl Driver {
         facts.extend(self.forming_facts());
         facts.extend(self.registry.borrow().turned_away());
         facts.extend(MemoryShortage::current().map(|shortage| low_memory(&own, shortage)));
-        facts.extend(self.history_warning().map(|is| fact("history", is)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));

@@ -5,6 +5,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use common::cluster::joining::Reception;
+use common::consensus::Raft;
 use common::node::{Node, Snapshot, Submitted, Task};
 use common::step::{
     Answer, Delegated, Effects, Group, Input, Outbox, Protocol, ReplyFacts, RequestId,
@@ -50,6 +51,7 @@ impl Driver {
         let Submitted { mut outbox, delegated, group, .. } = if self.fencing.is_fenced() {
             self.node.submit(now, effects, &mut self.fencing)?
         } else {
+            self.storage.mark_version(self.node.raft().map_or(0, Raft::version))?;
             self.node.submit(now, effects, &mut self.storage)?
         };
         for job in self.node.take_jobs(STEP_COST_MAX) {

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::disk::member_limits;
+use crate::driver::Driver;
+
 /// How often a busy node lists its data directory, to notice lost files and a full disk.
 const LISTING_AGE: Duration = Duration::from_millis(50);
 
@@ -30,20 +33,26 @@ pub(crate) struct HousekeepingSchedule {
     /// Whether the warning "this node is stalled" was logged, so that it is not repeated. Reset
     /// when the node has caught up with the Raft log.
     pub(super) is_stall_logged: bool,
-    /// The leader's history size when it was last compared with this node's `--history-size`. It
-    /// keeps the warning about a large difference from being logged repeatedly.
-    pub(super) compared_history_bytes: Option<u64>,
+    /// The number of changes of the members' limits that are saved.
+    saved_limits: u64,
+}
+
+impl Driver {
+    pub(super) fn save_member_limits(&mut self) {
+        let (changes, limits) = self.node.member_limits();
+        if std::mem::replace(&mut self.housekeeping.saved_limits, changes) != changes {
+            let (directory, limits) = (self.storage.disk().path().to_owned(), limits.clone());
+            self.storage.disk_mut().queue(move |_| {
+                member_limits::save(&directory, &limits);
+                Ok(())
+            });
+        }
+    }
 }
 
 impl HousekeepingSchedule {
     pub(crate) fn new(now: Instant) -> Self {
-        Self {
-            busy: now,
-            reported: now,
-            wall_read: now,
-            is_stall_logged: false,
-            compared_history_bytes: None,
-        }
+        Self { busy: now, reported: now, wall_read: now, is_stall_logged: false, saved_limits: 0 }
     }
 
     pub(super) fn on_work(&mut self, now: Instant) {

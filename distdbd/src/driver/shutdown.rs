@@ -36,6 +36,10 @@ const RETIRED_BY: Duration = Duration::from_millis(3_600);
 /// answer the removal request, if one of its own clients sent it.
 const LEFT_BY: Duration = Duration::from_millis(500);
 
+/// How long a node that learns of its removal from a peer's refusal keeps its socket. It may have
+/// just started, and its watchers must have the time to reconnect and to learn of the removal.
+const TELLING_TIME: Duration = Duration::from_secs(1);
+
 /// How long after the shutdown signal the node waits for its last fsync. Answers that still wait
 /// for the disk at that time are not sent.
 const SYNCED_BY: Duration = Duration::from_millis(4_000);
@@ -77,6 +81,8 @@ enum ShutdownPhase {
     /// follower still forwards a write, the node answers `NotLeader`, so that the follower can
     /// retry with the new leader.
     PassingBack(Instant),
+    /// The node was removed, and tells that to its clients for [`TELLING_TIME`].
+    Telling,
     Retiring,
 }
 
@@ -159,7 +165,7 @@ impl Driver {
                 ShutdownPhase::Draining(_),
                 Request::Explain(_) | Request::Wait(Synced | Members(_) | Leader),
             ) => Some(Err(refusal())),
-            (ShutdownPhase::Draining(_), _) => None,
+            (ShutdownPhase::Draining(_) | ShutdownPhase::Telling, _) => None,
             (
                 ShutdownPhase::HandingOver
                 | ShutdownPhase::PassingBack(_)
@@ -238,15 +244,17 @@ impl Driver {
         tracing::warn!("this node was removed from its cluster; shutting down");
         self.supervisor.removed();
         self.supervisor.stopping();
-        self.socket.remove();
+        let was_told =
+            self.node.cluster().is_some() && self.node.raft().is_none_or(Raft::is_member);
+        let (step, time) = if was_told && self.shutdown.is_none() {
+            (ShutdownPhase::Telling, TELLING_TIME)
+        } else {
+            self.socket.remove();
+            (ShutdownPhase::Retiring, LEFT_BY)
+        };
         let begun = self.shutdown.as_ref().map_or_else(Instant::now, |shutdown| shutdown.begun);
         let voters = self.voter_names();
-        self.shutdown = Some(GracefulShutdown {
-            begun,
-            until: begun + LEFT_BY,
-            step: ShutdownPhase::Retiring,
-            voters,
-        });
+        self.shutdown = Some(GracefulShutdown { begun, until: begun + time, step, voters });
     }
 
     /// Advances the shutdown, and returns whether the event loop can end: nothing is left to hand
@@ -271,6 +279,7 @@ impl Driver {
             ShutdownPhase::PassingBack(until) if until <= now => *step = ShutdownPhase::Retiring,
             ShutdownPhase::HandingOver
             | ShutdownPhase::PassingBack(_)
+            | ShutdownPhase::Telling
             | ShutdownPhase::Retiring => {}
         }
         let is_done = matches!(step, ShutdownPhase::Retiring)
@@ -288,6 +297,7 @@ impl Driver {
     /// clients, and sends everything that is still queued for peers and clients.
     pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
+        self.socket.remove();
         self.warn_of_moved_votes();
         self.warn_of_unsent_writes();
         // The remaining deadlines of the shutdown count from `begun`. If the process was paused,

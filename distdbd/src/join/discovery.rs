@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::cluster::forming::{BootstrapIntent, BootstrapWaitReason, Round, Step, Verdict};
+use common::cluster::joining::NAME_IN_USE;
 use distdb_protocol::identity::ClusterId;
 use distdb_protocol::invitation::secret::ClusterSecret;
 use distdb_protocol::invitation::token::Token;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::disk::other_data;
 use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof, seed_watch};
+use crate::peers::handshake::HandshakeError;
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address};
 
 /// The capacity of the queue of `init` requests (requests to create the cluster). The discovery
@@ -54,10 +56,13 @@ pub(crate) struct PendingClusterInit {
 /// If the node has `--secret-file`, starts the task that finds or creates its cluster. Returns the
 /// sender that passes `init` requests to that task. Returns `None` if the node has no secret, or
 /// joins with a token instead.
+///
+/// If the node must give up, because the member of its name is alive, `denial` gets the reason.
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
     data_dir: &Path,
+    denial: mpsc::Sender<String>,
 ) -> Option<mpsc::Sender<PendingClusterInit>> {
     let (sender, queue) = mpsc::channel(REQUESTS_MAX);
     let needs_discovery = seeds.joins_by_secret();
@@ -67,6 +72,7 @@ pub(crate) fn start(
         data_dir: data_dir.to_owned(),
         shared: shared.clone(),
         queue,
+        denial,
         requests: Vec::new(),
         logged_reason: String::new(),
     };
@@ -90,6 +96,7 @@ struct ClusterDiscovery {
     data_dir: PathBuf,
     shared: SharedPeerState,
     queue: mpsc::Receiver<PendingClusterInit>,
+    denial: mpsc::Sender<String>,
     /// The `init` requests that the current round of discovery will answer.
     requests: Vec<PendingClusterInit>,
     /// The last logged reason why this node can't join or create a cluster yet. It is kept so that
@@ -140,15 +147,19 @@ impl ClusterDiscovery {
     }
 
     /// Looks for a data directory that this node may have used under a former host name. Stores and
-    /// returns a warning if there is one. Only the default data directory depends on the host name,
-    /// so nothing is checked with `--data-dir`.
+    /// returns a description if there is one.
+    ///
+    /// A directory that is not named after the node does not change with the host name. Its
+    /// neighbours may be a test cluster's, and stop only an `init` on this node.
     async fn look_for_other_data(&self) -> Option<String> {
         let directory = self.data_dir.clone();
         let own = self.shared.view().hello;
-        if own.cluster.is_some() || !self.shared.formation.has_default_directory {
+        if own.cluster.is_some() {
             return None;
         }
-        let found = spawn_blocking(move || other_data::describe(&directory, &own.name)).await;
+        let counts = directory.ends_with(own.name.as_str()) || !self.requests.is_empty();
+        let look = move || counts.then(|| other_data::describe(&directory, &own.name))?;
+        let found = spawn_blocking(look).await;
         let found = found.ok().flatten();
         self.shared.formation.lock().other_data.clone_from(&found);
         found
@@ -192,7 +203,11 @@ impl ClusterDiscovery {
             outcome = join::request(address, &seeds, &self.shared) => outcome,
             () = answer_queued_requests(&mut self.queue, cluster) => return,
         };
-        if let Err(error) = outcome {
+        if let Err(HandshakeError::Denied(reason)) = &outcome
+            && reason.starts_with(NAME_IN_USE)
+        {
+            let _ = self.denial.send(reason.clone()).await; // The process may be ending.
+        } else if let Err(error) = outcome {
             self.report_wait_reason(format!("can't join the cluster {cluster}: {error}"), false)
                 .await;
         }

@@ -1,6 +1,5 @@
 //! Reads a node's seeds: the addresses, the token and the secret with which it joins a cluster.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -10,10 +9,11 @@ use distdb_input::text::{self, unquoted};
 use distdb_protocol::identity::{NodeId, PublicKey};
 use distdb_protocol::invitation::Verifier;
 use distdb_protocol::invitation::secret::{self, ClusterSecret};
-use distdb_protocol::invitation::token::Token;
+use distdb_protocol::invitation::token::{Token, TokenError};
 
 use crate::args::{DaemonArgs, address, input_file};
-use crate::disk::agent_dir;
+use crate::disk::{agent_dir, settings_record};
+use crate::join::exposure::{self, CREDENTIAL_PREFIX};
 use crate::join::proof;
 use crate::peers::PeerLinkClusterView;
 
@@ -56,7 +56,7 @@ impl JoinSeeds {
 }
 
 /// Reads `--join`, `--join-file` and `--secret-file` for a node that is not an agent. If the node
-/// already has data, errors in these flags are only logged.
+/// already has data, most errors in these flags are only logged.
 pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<JoinSeeds> {
     ensure!(
         !agent_dir::exists(data_dir),
@@ -64,9 +64,11 @@ pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<J
         data_dir.display()
     );
     if data_dir.join(RECORD).exists() {
-        let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
+        let seeds = reread_seeds(args, settings_record::has_token(data_dir))?;
         let secret = read_secret(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
-        return Ok(JoinSeeds { secret: secret.unwrap_or_default(), ..seeds.unwrap_or_default() });
+        let seeds = JoinSeeds { secret: secret.unwrap_or_default(), ..seeds };
+        check_private(args, &seeds).unwrap_or_else(|error| tracing::warn!("{error}"));
+        return Ok(seeds);
     }
     let secret = read_secret(args)?;
     let joins = !args.join.is_empty() || args.join_file.is_some();
@@ -89,18 +91,32 @@ pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<J
         "joining takes a token; an address is not enough. Run distdbctl member invite on a member, \
          and pass what it prints to --join. If the cluster has a secret, add --secret-file instead"
     );
+    check_private(args, &seeds)?;
     Ok(seeds)
 }
 
+/// Reads `--join` and `--join-file` for a node that has joined, and needs neither. So errors are
+/// only logged. But if the node `had_token`, a damaged one is new, and may ask for another cluster.
+pub(crate) fn reread_seeds(args: &DaemonArgs, had_token: bool) -> anyhow::Result<JoinSeeds> {
+    read_seeds(args).or_else(|error| {
+        if had_token && error.is::<TokenError>() {
+            return Err(error.context("this node needs no token, so correct or remove the new one"));
+        }
+        tracing::info!("ignored: {error:#}");
+        Ok(JoinSeeds::default())
+    })
+}
+
 fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
-    let Some(path) = &args.secret_file else { return Ok(None) };
+    args.secret_file.as_deref().map(read_secret_file).transpose()
+}
+
+pub(super) fn read_secret_file(path: &Path) -> anyhow::Result<ClusterSecret> {
     let name = shown_path("--secret-file", path)?;
     let text =
         input_file::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
     let secret = text.with_context(|| format!("can't read {name}"))?.parse::<ClusterSecret>();
-    let secret = secret.with_context(|| name.clone())?;
-    warn_if_public(&name, path);
-    Ok(Some(secret))
+    secret.context(name)
 }
 
 /// Returns "FLAG PATH" for use in messages. Fails if a secret or a token was given instead of a
@@ -109,19 +125,25 @@ fn shown_path(flag: &str, path: &Path) -> anyhow::Result<String> {
     let name = format!("{flag} {}", path.display());
     ensure!(!name.contains(secret::PREFIX), "{flag} takes a path, not the secret itself");
     ensure!(
-        !name.contains(TOKEN_PREFIX) || path.exists(),
+        !name.contains(CREDENTIAL_PREFIX) || path.exists(),
         "{flag} takes a path, not a token; put the token into a file for --join-file, or use --join"
     );
     Ok(name)
 }
 
-fn warn_if_public(name: &str, path: &Path) {
-    if path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o004 != 0) {
-        tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");
+/// Fails if all users can read the file from which `seeds` has its secret or its token.
+pub(crate) fn check_private(args: &DaemonArgs, seeds: &JoinSeeds) -> anyhow::Result<()> {
+    let is_in_flag = args.join.iter().any(|seed| seed.contains(CREDENTIAL_PREFIX));
+    let secret_file = args.secret_file.as_ref().filter(|_| seeds.secret.is_some());
+    let token_file = args.join_file.as_ref().filter(|_| seeds.token.is_some() && !is_in_flag);
+    for (flag, path) in [("--secret-file", secret_file), ("--join-file", token_file)] {
+        if let Some(path) = path.filter(|path| exposure::is_public(path)) {
+            let path = path.display();
+            bail!("all users can read {flag} {path}, and so join the cluster; run chmod o-r on it");
+        }
     }
+    Ok(())
 }
-
-const TOKEN_PREFIX: &str = "distdb1_";
 
 /// The maximum size of `--join-file`: far more than a token and the addresses of all members need.
 const JOIN_FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -144,9 +166,6 @@ pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
         let file = input_file::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
         let file = file.with_context(|| format!("can't read {name}"))?;
         let file = String::from_utf8_lossy(&file);
-        if join_words(&file).any(|word| word.starts_with(TOKEN_PREFIX)) {
-            warn_if_public(&name, path);
-        }
         text += "\n";
         text += &file;
     }
@@ -161,7 +180,7 @@ pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
             seeds.addresses.push(address.to_owned());
         } else if word.starts_with(secret::PREFIX) {
             bail!("--join: that is a cluster secret; put it into a file, and use --secret-file");
-        } else if args.secret_file.is_some() && !word.contains(TOKEN_PREFIX) {
+        } else if args.secret_file.is_some() && !word.contains(CREDENTIAL_PREFIX) {
             let seed = address::seed(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
             seeds.addresses.push(seed);
         } else if is_address(word) || word.contains("://") {

@@ -4,11 +4,9 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::ClusterFormation;
-use common::node::files::RECORD;
 use distdb_protocol::invitation::Verifier;
 
 use crate::args::DaemonArgs;
-use crate::disk::other_data;
 use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMember};
 
 /// The state of cluster formation that the peer port, the discovery task and the driver share.
@@ -19,13 +17,6 @@ pub(crate) struct ClusterFormationState {
     pub(crate) secret: Option<Verifier>,
     /// `--bootstrap` or `--restore`, if the node runs with one.
     pub(crate) creating_flag: Option<&'static str>,
-    /// Whether the node uses the default data directory, whose name depends on the host name. After
-    /// a change of host name, the node would start empty, with its old data in a sibling directory.
-    /// So it does not create a cluster while a sibling directory holds a stopped node's data.
-    pub(crate) has_default_directory: bool,
-    /// A warning from startup: the directory given with `--data-dir` was empty, but a neighbouring
-    /// directory holds another node's data.
-    pub(crate) other_data: Option<String>,
     pub(crate) foreign: ForeignClusterWarnings,
     /// Warnings about other clusters whose nodes have proven that they know this cluster's secret.
     /// These warnings make `health` fail.
@@ -39,11 +30,8 @@ impl ClusterFormationState {
         let mut forming = ClusterFormation::new(args.initial_members.clone().unwrap_or_default());
         forming.is_observer = args.observer;
         let restore = args.restore.as_ref().map(|_| "--restore");
-        let empty = args.data_dir.as_ref().filter(|directory| !directory.join(RECORD).exists());
         Self {
             secret,
-            has_default_directory: args.data_dir.is_none(),
-            other_data: empty.and_then(|directory| other_data::describe(directory, &args.node)),
             creating_flag: restore.or(args.bootstrap.then_some("--bootstrap")),
             foreign: ForeignClusterWarnings::default(),
             proven_foreign: ForeignClusterWarnings::default(),

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use common::cluster::hello::Hello;
-use common::config::StorageLimits;
 use common::node::Message;
 use common::peer::frame;
 use distdb_protocol::identity::{NodeId, NodeName};
@@ -56,9 +55,6 @@ pub(crate) struct PeerLink {
     pub(crate) serial: u64,
     /// The IP address of this node's end of the connection.
     pub(super) local_ip: Option<IpAddr>,
-    /// The storage limits (such as history size and quota) that the peer announced in its
-    /// handshake, if any.
-    pub(super) limits: Option<StorageLimits>,
     /// Short frames that are collected so that the next `flush` sends them in one socket write.
     /// Used only while the link's send queue is empty.
     unflushed: Vec<u8>,
@@ -189,7 +185,6 @@ pub(crate) async fn start(
         name: name.clone(),
         serial,
         local_ip,
-        limits: hello.limits,
         unflushed: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),

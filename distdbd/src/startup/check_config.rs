@@ -13,6 +13,7 @@ use common::node::files::RECORD;
 use crate::args::DaemonArgs;
 use crate::control::socket::{self, SocketPermissions};
 use crate::disk::integrity::twin_mark::{self, ADVICE, CAUSE};
+use crate::disk::settings_record::SettingsRecord;
 use crate::join::own_address;
 use crate::join::seeds::JoinSeeds;
 use crate::observe::trace_file::TraceFile;
@@ -29,6 +30,10 @@ pub(crate) fn check(
     seeds: &JoinSeeds,
 ) -> Result<(), DaemonError> {
     disk::check(data_dir, &args.node, args.moved)?;
+    if data_dir.join(RECORD).exists() {
+        let settings = SettingsRecord::of(args, seeds.token.as_ref(), None);
+        settings.check(data_dir).map_err(DaemonError::Configuration)?;
+    }
     restore::check(args, data_dir)?;
     // An empty directory causes only a warning: settings are often checked before the data is
     // there, or on another machine.

@@ -94,7 +94,14 @@ impl RecoverArgs {
         let record =
             record.context("this node has never run").map_err(DaemonError::Configuration)?;
         let keyring = Keyring::open(&path, Some(record.keys))?;
-        let node = startup::core(args, found, &storage, &keyring, u64::MAX, record.address)?;
+        let node = startup::core(
+            args,
+            found,
+            &storage,
+            &keyring,
+            u64::MAX,
+            (record.address, Default::default()),
+        )?;
         let summary = self.own_summary(&node).map_err(DaemonError::Configuration)?;
         let surveyor = MemberSurveyor {
             ours: PeerLinkClusterView::of(&node, &keyring.used),

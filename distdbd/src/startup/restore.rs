@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, BufReader};
 use std::path::Path;
 
-use anyhow::{Context, anyhow};
-use common::consensus::configuration::Configuration;
+use anyhow::{Context, anyhow, bail};
+use common::consensus::configuration::{Configuration, SEATS_MAX};
 use common::modes::raft;
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
@@ -20,13 +20,17 @@ use distdb_store::backup::{
 use distdb_store::kv::agents::SERVICE_HOLD;
 use distdb_store::kv::revision_jump::{clock_reading, index_from, revision_after};
 
-use crate::args::{DaemonArgs, FsyncMode, input_file};
+use crate::args::{self, DaemonArgs, FsyncMode, input_file};
 use crate::disk::integrity::old_format;
 use crate::disk::keyring::Keyring;
+use crate::disk::settings_record::SettingsRecord;
 use crate::disk::{self, snapshot_file};
 use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 use crate::startup::{self, OpenedDataDir, seed_check};
+
+/// The group of the package's socket. Before cluster version 6, it needed no rule.
+const PACKAGED_GROUP: &str = "@distdb";
 
 /// Opens the data directory. If it is empty and `--restore` is set, restores the backup into it
 /// first.
@@ -43,6 +47,17 @@ pub(crate) fn open(
         seed_check::refuse_live_cluster(args, seeds)?;
     }
     let shown_hash = format!("{:016x}", contents.hash());
+    if contents.mode.has_log() && !contents.state.rules.bind_local_users() {
+        let own = args.socket_group.iter().map(|group| format!("@{group}"));
+        let own = own.filter(|group| group != PACKAGED_GROUP);
+        let groups: Vec<_> = own.chain([PACKAGED_GROUP.to_owned()]).collect();
+        contents.state.keep_open_to(&groups);
+        tracing::info!(
+            "the backup has no rules for users, so admin is granted to {}; see distdbctl help \
+             security",
+            groups.join(" and ")
+        );
+    }
     let held = contents.state.hold_services_of_agents();
     let awaited = contents.state.agents.awaited_count();
     let hash = contents.hash();
@@ -62,10 +77,10 @@ pub(crate) fn open(
     }
     let time = show_unix_ms(contents.unix_ms);
     tracing::info!(revision, %time, hash = %shown_hash, "restored a backup, and created a new cluster");
-    tracing::info!(
-        "agents need new tokens, and member seats and leader-zone must be set again; see \
-         distdbctl help restore"
-    );
+    tracing::info!("agents need new tokens; see distdbctl help restore");
+    if contents.voters.is_none() && contents.mode.has_log() {
+        tracing::info!("the backup has no member seats or leader-zone, so set them again");
+    }
     if awaited > 0 {
         tracing::warn!("{awaited} agents wait for a new token; distdbctl explain names them");
     }
@@ -156,17 +171,25 @@ fn backup_to_restore(
         if args.restore_only {
             return Err(DaemonError::Configuration(anyhow!(why)));
         }
+        SettingsRecord::of(args, None, None).check(path).map_err(DaemonError::Configuration)?;
         tracing::warn!(
             "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster. \
              To restore, stop all members and move their data aside; see distdbctl help restore"
         );
         return Ok(None);
     }
-    let at = args.at.clone().transpose();
+    let at = args.at.as_deref().map(args::moment).transpose();
     let at = at.map_err(|why| DaemonError::Configuration(anyhow!("--at or DISTDB_AT: {why}")))?;
-    let restored =
-        read_backup(backup, at).with_context(|| format!("can't restore {}", backup.display()));
+    let restored = read_backup(backup, at).and_then(refuse_older_state);
+    let restored = restored.with_context(|| format!("can't restore {}", backup.display()));
     restored.map(Some).map_err(DaemonError::Configuration)
+}
+
+/// Fails if the backup does not cover the time of `--at`.
+fn refuse_older_state(read: (Restored, Vec<Doubt>)) -> anyhow::Result<(Restored, Vec<Doubt>)> {
+    let Restored { contents, uncovered: Some(doubt), .. } = &read.0 else { return Ok(read) };
+    let revision = contents.state.revision;
+    bail!("{doubt}; to restore the last state before that time, use --at {revision}")
 }
 
 fn read_backup(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
@@ -199,6 +222,7 @@ fn write_data_dir(
         return Err(DaemonError::Configuration(anyhow!("{} is not empty", path.display())));
     }
     let keyring = Keyring::open(path, None)?;
+    SettingsRecord::of(args, None, None).save(path, args.fsync == FsyncMode::Always);
     let owner = Owner { cluster: successor(&contents, rand::random()), node: keyring.first_id() };
     let failed = |error| DaemonError::at_start(anyhow::Error::new(error).context("can't restore"));
     if contents.mode.has_log() {
@@ -212,11 +236,15 @@ fn write_data_dir(
         }
         let least = contents.index + if is_by_clock { 1 } else { REVISION_GAP };
         let last = EntryId { term: Term(1), index: Index(index_from(least, unix_us)) };
+        let saved = contents.voters.as_ref();
+        let seats = saved.filter(|_| args.seats.is_none()).map(|saved| saved.seats);
         let configuration =
             Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
-                .with_seats(args.seats.into());
+                .with_seats(seats.unwrap_or(args.seating().seats).clamp(1, SEATS_MAX))
+                .with_leader_zone(saved.and_then(|saved| saved.leader_zone.as_deref()));
         let raft = raft::snapshot::Snapshot { last, configuration, state };
         let sync = args.fsync == FsyncMode::Always;
+        storage.mark_version(raft.configuration.version()).map_err(failed)?;
         snapshot_file::write(path, owner, &raft, sync).map_err(failed)?;
         snapshot_file::write(path, owner, &std::mem::take(&mut contents.causal), sync)
             .map_err(failed)?;

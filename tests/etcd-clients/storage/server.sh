@@ -29,7 +29,7 @@ else
     serve daemon "$DISTDB_BIN/distdbd" --bootstrap --node node --runtime-dir "$dir/run" \
         --data-dir "$dir/data" --listen "127.0.0.1:$peer_port"
     serve gateway "$DISTDB_BIN/distdb-etcd" --socket "$dir/run/node/control.sock" \
-        --listen "127.0.0.1:$port" ${1:+--progress-interval "$1"}
+        --listen "127.0.0.1:$port" --insecure ${1:+--progress-interval "$1"}
 fi
 eventually prints '*"true"*' http "$url/health"
 echo "$url"

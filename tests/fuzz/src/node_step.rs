@@ -307,6 +307,7 @@ fn deliver(outbox: Outbox<Node>) -> Vec<Task> {
             Message::Raft(message) => message.is_plausible(),
             Message::Causal(message) => message.is_plausible(),
             Message::Probe(probe) => probe.is_plausible(),
+            Message::Notice(_) => true,
         };
         assert!(is_plausible, "a sound node sends {:?}", envelope.message);
         // It fits in a frame, or this panics.

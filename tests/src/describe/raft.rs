@@ -21,6 +21,7 @@ pub(super) fn message(message: &raft_mode::Message) -> String {
             format!("Ask #{} {}", ask % 1_000_000, asked(what))
         }
         raft_mode::Message::Join(who) => format!("Join {}", who.name),
+        raft_mode::Message::JoinAsObserver(who) => format!("JoinAsObserver {}", who.name),
         raft_mode::Message::AskClaim { .. }
         | raft_mode::Message::ClaimDecided { .. }
         | raft_mode::Message::ConnectedAgents(_)

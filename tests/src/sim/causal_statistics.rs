@@ -39,6 +39,7 @@ impl World {
                 Message::Causal(_)
                 | Message::Broadcast(_)
                 | Message::Raft(_)
+                | Message::Notice(_)
                 | Message::Probe(_) => {}
             }
         }

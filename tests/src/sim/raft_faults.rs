@@ -101,7 +101,8 @@ impl World {
         let dry_run = self.dice.chance(0.1);
         let of = OfMember { member, dry_run };
         let request = match self.dice.below(3) {
-            0..2 => Request::MemberRemove(of),
+            0 => Request::MemberRemove(of),
+            1 => Request::ForcedMemberRemove(of),
             _ => Request::MemberPromote(of),
         };
         self.demand(request);

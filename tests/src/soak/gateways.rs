@@ -69,7 +69,7 @@ impl Gateways {
             let log = dir.join(format!("gateway{}.log", node + 1));
             let mut command = Command::new(program("distdb-etcd"));
             command.arg("--socket").arg(socket).stdin(Stdio::null());
-            command.args(["--listen", "127.0.0.1:0", "--advertise", "none"]);
+            command.args(["--listen", "127.0.0.1:0", "--advertise", "none", "--insecure"]);
             command.stderr(File::create(&log).expect("the run has a directory"));
             gateways.processes.push(command.spawn().expect("distdb-etcd starts"));
             wait_until("a gateway serves", WAIT_TIME_MAX, || address_in(&log).is_some());

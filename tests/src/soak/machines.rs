@@ -133,7 +133,7 @@ impl Machines {
     /// Removes a member, which ends then.
     pub fn remove(&mut self, node: usize) {
         let member = self.cluster.name(node).to_owned();
-        let request = Request::MemberRemove(OfMember::new(member));
+        let request = Request::ForcedMemberRemove(OfMember::new(member));
         let call = Call { timeout: Some(Duration::from_secs(5)), ..Call::new(request) };
         let other = (0..self.members).find(|other| *other != node).expect("it is not the last");
         // It may lead, and end before its answer is here; and leaders change.

@@ -40,6 +40,7 @@ impl Lane {
             )
             | Message::Causal(Causal::Ack(_))
             | Message::Raft(_)
+            | Message::Notice(_)
             | Message::Probe(_) => Self::Messages,
             Message::Causal(_) => Self::Causal,
             Message::Broadcast(_) => Self::Broadcast,

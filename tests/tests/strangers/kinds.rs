@@ -133,8 +133,12 @@ fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
             key: Default::default(),
             address: "127.0.0.1:1".to_owned(),
             ticket: Ticket { invitation: InvitationId(1), index: 0, is_proven: true },
+            is_observer: false,
         }),
-        RaftMode::Join(who) => RaftMode::JoinRefused(Box::new(who.clone()), Denial::Used.into()),
+        RaftMode::Join(who) => RaftMode::JoinAsObserver(who.clone()),
+        RaftMode::JoinAsObserver(who) => {
+            RaftMode::JoinRefused(Box::new(who.clone()), Denial::Used.into())
+        }
         RaftMode::JoinRefused(..) => RaftMode::AskClaim { name: key("lock"), token: 1 },
         RaftMode::AskClaim { .. } => {
             RaftMode::ClaimDecided { token: 1, is_granted: true, revision: HIGH }

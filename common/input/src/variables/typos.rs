@@ -46,10 +46,19 @@ pub(super) fn is_for_distdb(name: &str) -> bool {
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case("DISTDB"))
 }
 
+/// An unknown variable that resembles a known one.
+#[derive(Debug, Clone)]
+pub(super) struct Typo {
+    pub(super) message: String,
+    /// Whether the whole name is close to the known one. Otherwise they only share the first word,
+    /// as the variables that Kubernetes injects may.
+    pub(super) is_close: bool,
+}
+
 /// Returns a "did you mean" warning if the environment variable `name` is unknown, but resembles a
 /// known one. `own` lists the variables that this program reads, and `set` lists the distdb
 /// variables in the environment.
-pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> {
+pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<Typo> {
     let is_shared = name.strip_prefix(PREFIX).is_some_and(|rest| SHARED_VARIABLES.contains(&rest));
     if is_shared || own.contains(&name) {
         return None;
@@ -61,15 +70,18 @@ pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> 
     let known = own.iter().filter_map(|whole| Some((*whole, whole.strip_prefix(PREFIX)?)));
     let ranked = known
         .filter_map(|(whole, known)| Some((distance(typed, known, set.contains(&whole))?, whole)));
-    let (_, meant) = ranked.min()?;
-    Some(format!("unknown variable {} is ignored; did you mean {meant}?", name.escape_debug()))
+    let ((is_far, _), meant) = ranked.min()?;
+    let message =
+        format!("unknown variable {} is ignored; did you mean {meant}?", name.escape_debug());
+    Some(Typo { message, is_close: !is_far })
 }
 
-/// If the unknown variable name `typed` is probably a mistake for the name `known`, returns their
-/// edit distance. `is_known_set` says whether the variable `known` is also in the environment.
-fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<usize> {
+/// If the unknown variable name `typed` is probably a mistake for the name `known`, returns whether
+/// they share only their first word, and their edit distance. `is_known_set` says whether the
+/// variable `known` is also in the environment.
+fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<(bool, usize)> {
     if ETCD_NAMES.contains(&(typed, known)) {
-        return Some(0);
+        return Some((false, 0));
     }
     let edits = strsim::osa_distance(&typed.replace('_', ""), &known.replace('_', ""));
     let is_typo = edits <= if known.len() <= 5 { 1 } else { 2 };
@@ -77,5 +89,5 @@ fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<usize> {
     // `LOG_LEVEL`, is probably a wrong guess at the name. But if the known variable is set too, the
     // user knows its name, and the other one probably belongs to a script.
     let is_variant = !is_known_set && typed.split('_').next() == known.split('_').next();
-    (is_typo || is_variant).then_some(edits)
+    (is_typo || is_variant).then_some((!is_typo, edits))
 }

@@ -12,10 +12,11 @@ use crate::ops::failure::Failure;
 request_struct! {
     /// Grants permissions to a user or a group.
     Allow(who: String, rights: Vec<Right>) {
-        /// The key prefix that the permissions cover; empty for all keys.
+        /// The key prefix that the permissions cover; empty for all keys. From cluster version 6,
+        /// one that ends in a letter or digit covers only that key and the folder below it.
         prefix: String = String::new(),
-        /// Must be true to add the first access rule for a local user or group, because that rule
-        /// locks out all other users.
+        /// At cluster version 5, must be true to add the first rule for a local user or group,
+        /// which locks out all other users.
         yes: bool = false,
     }
 }
@@ -50,7 +51,8 @@ request_struct! {
         rights: Option<Vec<Right>> = None,
         /// Changes only the rule with exactly this prefix; default: all rules of `who`.
         prefix: Option<String> = None,
-        /// Confirms removing the last rule, which lets everybody do everything.
+        /// At cluster version 5, confirms removing the last rule, which lets everybody do
+        /// everything.
         yes: bool = false,
     }
 }

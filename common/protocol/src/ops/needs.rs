@@ -1,7 +1,9 @@
 //! The permissions that operations need. Each row of the table in [`super::request`] names one
 //! [`Need`].
 
-use crate::access::{Right, Rules, User, Visible};
+use std::fmt::Display;
+
+use crate::access::{Right, Rules, User, Visible, ends_in_name};
 use crate::key::Key;
 use crate::ops::etcd_auth::AuthQuestion;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -10,6 +12,10 @@ use crate::ops::request::Request;
 pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
 use crate::ops::view::{Action, KeyAccess, Keys};
+use crate::shell;
+
+/// Stands for a prefix of the administrator's choice in a suggested rule.
+pub const ANY_PREFIX: &str = "PREFIX";
 
 /// A user who is subject to the access rules, together with those rules. Its methods check the
 /// user's requests.
@@ -44,21 +50,36 @@ impl Limited<'_> {
             // pass. Require read or write permission for some key, or any user could fill the Raft
             // log with empty transactions.
             Need::Parts if !has(Right::Read) && !has(Right::Write) => {
-                return Err(self.lacks("read or write, which transactions require"));
+                view.try_each(|access| self.check_access(access))?;
+                let what = "read or write, which transactions require";
+                return Err(self.lacks(what, Right::Read, ANY_PREFIX));
             }
             Need::Nothing | Need::Read | Need::Write | Need::Change | Need::Parts => {}
             Need::Lock => all(Right::Lock)?,
             Need::Observe => all(Right::Lock).or(all(Right::Read))?,
             Need::Lease if has(Right::Write) || has(Right::Lock) => {}
-            Need::Lease => return Err(self.lacks("write or lock, which leases require")),
+            Need::Lease => {
+                let what = "write or lock, which leases require";
+                return Err(self.lacks(what, "write,lock", ANY_PREFIX));
+            }
             Need::Urls if rules.give(user, Right::Write, URLS_RIGHT) => {}
-            Need::Urls => return Err(self.lacks(&format!("write for {URLS_RIGHT:?}"))),
+            Need::Urls => {
+                return Err(self.lacks(
+                    &format!("write for {URLS_RIGHT:?}"),
+                    Right::Write,
+                    URLS_RIGHT,
+                ));
+            }
             Need::Accounts => {
                 self.check_question(request, has(Right::Read) || has(Right::Write))?;
             }
             Need::Oneself if self.is_subject_of(request) => {}
             Need::Oneself | Need::Admin => {
-                return Err(self.lacks(&format!("admin, which {} requires", request.name())));
+                return Err(self.lacks(
+                    &format!("admin, which {} requires", request.name()),
+                    Right::Admin,
+                    "",
+                ));
             }
         }
         // Also check that the user may read or write each key that the request accesses. For a
@@ -72,12 +93,16 @@ impl Limited<'_> {
         let Request::EtcdAuth(query) = request.unwrapped() else { return Ok(()) };
         match query.ask {
             Q::Identity | Q::Status => Ok(()),
-            Q::Salt(_) | Q::Login { .. } | Q::Token(_) => uses_keys
-                .then_some(())
-                .ok_or_else(|| self.lacks("read or write, which logins require")),
-            Q::Users | Q::Roles | Q::User(_) | Q::Role(_) => {
-                Err(self.lacks("admin, which reading etcd's users and roles requires"))
+            Q::Salt(_) | Q::Login { .. } | Q::Token(_) => {
+                uses_keys.then_some(()).ok_or_else(|| {
+                    self.lacks("read or write, which logins require", Right::Read, ANY_PREFIX)
+                })
             }
+            Q::Users | Q::Roles | Q::User(_) | Q::Role(_) => Err(self.lacks(
+                "admin, which reading etcd's users and roles requires",
+                Right::Admin,
+                "",
+            )),
         }
     }
 
@@ -99,31 +124,47 @@ impl Limited<'_> {
     pub fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
         let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
         let knows_all = keys.all(|key| give(key, Right::Read) || give(key, Right::Write));
-        if knows_all { Ok(()) } else { Err(self.lacks("read for the lease's keys")) }
+        if knows_all {
+            Ok(())
+        } else {
+            Err(self.lacks("read for the lease's keys", Right::Read, ANY_PREFIX))
+        }
     }
 
     fn require(self, right: Right, keys: Keys<'_>) -> Result<(), Failure> {
-        let selection = keys.cover();
-        let text = match &selection {
-            Selection::Key(key) => key.as_str(),
-            Selection::Prefix(prefix) => prefix,
-        };
-        if self.rules.give(self.user, right, text) {
-            return Ok(());
+        match keys.cover() {
+            Selection::Key(key) if !self.rules.give(self.user, right, key.as_str()) => {
+                Err(self.lacks(&format!("{right} for {key:?}"), right, key.as_str()))
+            }
+            Selection::Prefix(prefix) if !self.rules.give_all(self.user, right, &prefix) => {
+                let what = format!("{right} for the prefix {prefix:?}");
+                if !self.rules.is_strict || !ends_in_name(&prefix) {
+                    return Err(self.lacks(&what, right, &prefix));
+                }
+                // A rule for this prefix would cover only its folder.
+                let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
+                let what = format!("{what}; if only its folder is meant, ask for \"{prefix}/\"");
+                Err(self.lacks(&what, right, parent))
+            }
+            Selection::Key(_) | Selection::Prefix(_) => Ok(()),
         }
-        Err(self.lacks(&match selection {
-            Selection::Key(key) => format!("{right} for {key:?}"),
-            Selection::Prefix(prefix) => format!("{right} for the prefix {prefix:?}"),
-        }))
     }
 
-    /// Returns the `denied` failure for the missing permission that `right` describes.
+    /// Returns the `denied` failure for the missing permission that `what` describes. Its hint has
+    /// the command that grants `rights` for `prefix`.
     #[doc(hidden)]
-    pub fn lacks(self, right: &str) -> Failure {
+    pub fn lacks(self, what: &str, rights: impl Display, prefix: &str) -> Failure {
         let kind = if self.user.is_role() { "this agent's" } else { "user" };
-        let message = format!("{kind} {} lacks the right {right}", self.user.actor.user());
-        Failure::new(ErrorCode::Denied, message)
-            .with_hint("an administrator can grant it with distdbctl access allow")
+        let name = self.user.actor.user();
+        let who = shell::quoted(self.user.names.first().map_or(name, String::as_str));
+        let prefix = match prefix {
+            "" => String::new(),
+            _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
+            _ => format!(" {}", shell::quoted(prefix)),
+        };
+        let grant = format!("distdbctl access allow {who} {rights}{prefix}");
+        Failure::new(ErrorCode::Denied, format!("{kind} {name} lacks the right {what}"))
+            .with_hint(format!("an administrator can grant it with {grant}"))
     }
 }
 

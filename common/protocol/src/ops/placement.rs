@@ -8,13 +8,18 @@ use crate::ops::failure::Failure;
 
 request_struct! {
     /// Removes the members that are down and do not vote.
-    #[derive(Default)]
     #[non_exhaustive]
     Prune() {
         /// Removes only the members that have been down for at least this long.
-        down_for_ms: u64 = 0,
+        down_for_ms: u64 = 259_200_000,
         /// Only reports what would change.
         dry_run: bool = false,
+    }
+}
+
+impl Default for Prune {
+    fn default() -> Self {
+        Self::new()
     }
 }
 

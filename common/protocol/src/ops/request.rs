@@ -325,9 +325,9 @@ operations! {
     /// Sets the mode of all keys with a prefix.
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
     "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
-    /// Removes a member from the cluster. This is refused if the member is connected and holds
-    /// causal-mode writes that no other connected member has, because they could be lost. The field
-    /// `force` overrides that check.
+    /// Removes a member from the cluster. This is refused if the member may hold causal-mode writes
+    /// that no other connected member has, because they could be lost. The field `force` overrides
+    /// that check.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
     "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.

@@ -247,8 +247,8 @@ pub struct RaftStatus {
     pub history_events: u64,
     /// The size of the history in bytes, without the current keys.
     pub history_bytes: u64,
-    /// The storage quota for keys and history together, in bytes, if there is one. This is the
-    /// leader's quota, or this node's own if it does not know the leader's.
+    /// The storage quota for keys and history together, in bytes, if there is one. It is the
+    /// cluster's, as far as this node knows.
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]

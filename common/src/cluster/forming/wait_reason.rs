@@ -24,7 +24,7 @@ pub enum BootstrapWaitReason {
     Observer,
     #[error(
         "{0}. Otherwise it waits for a cluster at the addresses of --join; to create an empty one, \
-         rename that directory to NAME.old, and run distdbctl init"
+         rename that directory to NAME.old and run distdbctl init, or run init --force"
     )]
     OtherData(String),
     #[error("the machine of {0} has the data of another node; run distdbctl explain there")]

@@ -48,18 +48,29 @@ impl VoterPlacement {
 /// The binary format is not self-describing, so two high bits of the version number say what
 /// follows it: one bit for the `VoterPlacement`, and one for the members' voting settings. Without
 /// these settings, only the plain version number is written, which older releases can read.
-pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
+pub(super) struct ConfigVersionAndPlacement(
+    pub(super) u32,
+    pub(super) VoterPlacement,
+    pub(super) Vec<String>,
+);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
 const HAS_VOTING: u32 = 1 << 30;
 
+/// Marks that the placement and the voting settings are followed by [`super::Configuration::admins`].
+const HAS_ADMINS: u32 = 1 << 29;
+
 impl Serialize for ConfigVersionAndPlacement {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self(version, placement) = self;
+        let Self(version, placement, admins) = self;
+        let voting: BTreeMap<_, _> = placement.voting().collect();
+        if !admins.is_empty() {
+            let marked = version | HAS_PLACEMENT | HAS_VOTING | HAS_ADMINS;
+            return (marked, placement, voting, admins).serialize(serializer);
+        }
         if *placement == VoterPlacement::default() {
             return version.serialize(serializer);
         }
-        let voting: BTreeMap<_, _> = placement.voting().collect();
         if voting.is_empty() {
             return (version | HAS_PLACEMENT, placement).serialize(serializer);
         }
@@ -71,7 +82,7 @@ impl<'de> Deserialize<'de> for ConfigVersionAndPlacement {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let visitor = ConfigVersionVisitor { is_binary: !deserializer.is_human_readable() };
         if visitor.is_binary {
-            deserializer.deserialize_tuple(3, visitor)
+            deserializer.deserialize_tuple(4, visitor)
         } else {
             deserializer.deserialize_any(visitor)
         }
@@ -93,6 +104,7 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
         Ok(ConfigVersionAndPlacement(
             version.try_into().map_err(E::custom)?,
             VoterPlacement::default(),
+            Vec::new(),
         ))
     }
 
@@ -103,7 +115,7 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
         let missing = <A::Error as de::Error>::missing_field;
         let version: u32 = fields.next_element()?.ok_or_else(|| missing("version"))?;
         if version & HAS_PLACEMENT == 0 {
-            return Ok(ConfigVersionAndPlacement(version, VoterPlacement::default()));
+            return Ok(ConfigVersionAndPlacement(version, VoterPlacement::default(), Vec::new()));
         }
         let mut placement: VoterPlacement =
             fields.next_element()?.ok_or_else(|| missing("placement"))?;
@@ -120,7 +132,12 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
                 placement.profiles.entry(node).or_default().voting = settings;
             }
         }
-        Ok(ConfigVersionAndPlacement(version & !(HAS_PLACEMENT | HAS_VOTING), placement))
+        let admins = match version & HAS_ADMINS {
+            0 => Vec::new(),
+            _ => fields.next_element()?.ok_or_else(|| missing("admins"))?,
+        };
+        let version = version & !(HAS_PLACEMENT | HAS_VOTING | HAS_ADMINS);
+        Ok(ConfigVersionAndPlacement(version, placement, admins))
     }
 }
 

@@ -78,8 +78,8 @@ pub enum Message {
     },
     /// Answers `SyncFetch` with the next versions, in the order of their keys.
     SyncChunk(SyncChunk),
-    /// Refuses a request of a state transfer, because the sender is not ready, serves too many
-    /// transfers, or no longer has the session's snapshot.
+    /// Ends a state transfer. A donor sends it if it is not ready, serves too many transfers, or no
+    /// longer has the session's snapshot. A receiver sends it once it has all that it needs.
     SyncRefused {
         /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,

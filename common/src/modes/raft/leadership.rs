@@ -451,6 +451,11 @@ impl LeaderStepContext<'_> {
         }
         match self.replica.raft().leader() {
             Some(leader) if leader == self.replica.config().node => self.on_join(leader, newcomer),
+            Some(leader)
+                if newcomer.is_observer && self.replica.leader_of_previous_release().is_none() =>
+            {
+                self.send(leader, Message::JoinAsObserver(newcomer));
+            }
             Some(leader) => self.send(leader, Message::Join(newcomer)),
             None => return Err(Refusal::for_now("the contacted node knows of no leader")),
         }

@@ -75,6 +75,8 @@ pub enum Message {
     /// Asks the leader to enrol an agent under a name that another agent has. The old agent is
     /// replaced only if it has been away for the given milliseconds.
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
+    /// A `Join` of a node that runs with `--observer`. Release 0.7.0 can't read it.
+    JoinAsObserver(Newcomer),
 }
 
 /// A leader's request that the voters record the renewal of `leases`, or report when they were last
@@ -117,6 +119,9 @@ pub struct Newcomer {
     /// The address at which peers can reach the node, as `host:port`.
     pub address: String,
     pub ticket: Ticket,
+    /// Whether the node runs with `--observer`. Between members, the kind of message says so.
+    #[serde(skip)]
+    pub is_observer: bool,
 }
 
 /// A request that a node forwards, because only the leader can execute it.
@@ -206,7 +211,10 @@ impl Message {
             Self::Ask { term: theirs, .. }
             | Self::LeasePoll(LeasePoll { term: theirs, .. })
             | Self::LeasePolled { term: theirs, .. } => theirs.is_believable(term),
-            Self::Answer { .. } | Self::Join(_) | Self::JoinRefused(..) => true,
+            Self::Answer { .. }
+            | Self::Join(_)
+            | Self::JoinAsObserver(_)
+            | Self::JoinRefused(..) => true,
             Self::AskClaim { .. } | Self::ClaimDecided { .. } => true,
             Self::ConnectedAgents(_) | Self::ReplaceAgent(..) => true,
         }
@@ -226,7 +234,7 @@ impl Message {
             Self::ClaimDecided { revision, .. } => *revision < NUMBER_MAX,
             Self::LeasePoll(poll) => poll.leases.len() <= POLLED_LEASES_MAX,
             Self::LeasePolled { ages_ms, .. } => ages_ms.len() <= POLLED_LEASES_MAX,
-            Self::Join(who) => is_address(&who.address),
+            Self::Join(who) | Self::JoinAsObserver(who) => is_address(&who.address),
             Self::JoinRefused(who, why) => {
                 is_address(&who.address) && why.reason.len() <= REASON_BYTES_MAX
             }

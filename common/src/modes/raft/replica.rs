@@ -23,8 +23,9 @@ use distdb_store::kv::outcome::Outcome;
 use distdb_store::kv::state::{Applied, State};
 
 use crate::cluster::hello::{Hello, PROTOCOL};
-use crate::config::Config;
-use crate::config::StorageLimits;
+use crate::cluster::limits::Limits;
+use crate::cluster::upgrade::Exposure;
+use crate::config::{Config, StorageLimits};
 use crate::consensus::log::Payload;
 use crate::consensus::{Machine, Raft, Standing};
 use crate::modes::raft::Effects;
@@ -55,6 +56,11 @@ pub(super) struct Replica {
     versions: BTreeMap<NodeId, u32>,
     /// The connected peers that run release 0.7.0.
     of_previous_release: BTreeSet<NodeId>,
+    /// What this node and its connected peers have reported for the raise to version 6.
+    exposures: BTreeMap<NodeId, Exposure>,
+    pub(super) limits: Limits,
+    /// The part of the quota that causal and broadcast mode use.
+    pub(super) other_bytes: u64,
     /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
@@ -99,6 +105,8 @@ impl Replica {
         let journal = Journal::new(raft.applied_index(), &state);
         let rules = (Arc::clone(&state.rules), state.rules.digest());
         Self {
+            limits: Limits::of_leader(StorageLimits::from(&config)),
+            other_bytes: 0,
             config,
             raft,
             state,
@@ -108,6 +116,7 @@ impl Replica {
             presence: AgentPresence::default(),
             versions: BTreeMap::new(),
             of_previous_release: BTreeSet::new(),
+            exposures: BTreeMap::new(),
             rules,
             jobs: BackgroundJobQueue::default(),
             applying: None,
@@ -141,8 +150,7 @@ impl Replica {
     }
 
     pub(super) fn release_history(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
-        let keeping = &self.config.keeping;
-        let bytes = keeping.bytes.min(keeping.quota_bytes.unwrap_or(u64::MAX));
+        let bytes = self.limits.history_bytes.min(self.limits.shared_bytes.unwrap_or(u64::MAX));
         self.retention.release(now, bytes / 2, is_needed, &mut self.jobs);
     }
 
@@ -241,16 +249,7 @@ impl Replica {
 
     /// The history size in bytes above which this node, as the leader, compacts the history.
     pub(super) fn history_bytes_max(&self) -> u64 {
-        self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
-    }
-
-    /// The size limit of the history, in bytes. A quota can lower the configured limit, so that
-    /// data and history together fit into 90 % of the quota. But it never lowers the limit below 10
-    /// % of the quota.
-    pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
-        let left_of =
-            |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
-        limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
+        self.limits.history_bytes_max(self.quota_used())
     }
 
     /// Estimates the current time on the clock by which leases expire, so that a read can tell what
@@ -302,6 +301,7 @@ impl Replica {
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.versions.remove(&peer);
+        self.exposures.remove(&peer);
         self.of_previous_release.remove(&peer);
         self.presence.on_peer_down(self.clock.now, peer);
     }
@@ -448,10 +448,11 @@ impl Replica {
     fn count_as_applied(&mut self, index: Index, payload: &Payload) {
         self.reserve_seat(index, payload);
         self.forget_urls(payload);
-        self.raft.on_applied(|| self.state.hash());
         if let Payload::Configuration(members) = payload {
-            self.state.set_cluster_version(members.version());
+            self.state.enter_version(members.version(), members.admins());
+            self.journal.adopt_rules(&self.state);
         }
+        self.raft.on_applied(|| self.state.hash());
     }
 
     /// Removes the client URLs of the nodes that a new configuration no longer has.
@@ -609,13 +610,9 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// The bytes that count against `quota`. History is free, because it is compacted when space is
-    /// needed. Self-expiring data, such as the replies stored for retries, is free up to half the
-    /// quota. Any more of it counts, but never as more than half the quota.
-    pub(super) fn quota_used(&self, quota: u64) -> u64 {
-        let passing = self.state.passing_bytes();
-        let counted = passing.saturating_sub(quota / 2).min(quota / 2);
-        self.state.bytes() - self.state.history.bytes() - passing + counted
+    /// The bytes of all modes that count against the quota.
+    pub(super) fn quota_used(&self) -> u64 {
+        self.limits.used_by(&self.state) + self.other_bytes
     }
 
     /// The time in milliseconds on the clock that stamps log entries. A new leader counts on from

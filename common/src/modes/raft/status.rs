@@ -11,7 +11,7 @@ use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
 
 use crate::cluster::hello::PROTOCOL;
-use crate::config::StorageLimits;
+use crate::cluster::limits::Limits;
 use crate::consensus::message::WriteStallCause;
 use crate::consensus::{ApplyStatus, Standing};
 use crate::modes::raft::RaftMode;
@@ -55,18 +55,18 @@ impl RaftMode {
         self.state().modes.mode_of(key)
     }
 
-    /// Adds the quota and its usage to `status`. Also adds the history's limits on count and size,
-    /// if the history has reached either.
-    pub(crate) fn report_limits(&self, limits: StorageLimits, status: &mut Status) {
+    /// Sets the cluster's limits, and how much of the quota the other modes use.
+    pub(crate) fn set_limits(&mut self, limits: Limits, other_bytes: u64) {
+        (self.replica.limits, self.replica.other_bytes) = (limits, other_bytes);
+    }
+
+    /// The history's limits on count and size, if it has reached either.
+    fn reached_history_limits(&self) -> Option<HistoryLimits> {
         let history = &self.state().history;
-        let events = limits.history_events;
-        let bytes = self.replica.history_bytes_max_under(limits);
+        let (events, bytes) =
+            (self.replica.limits.history_events, self.replica.history_bytes_max());
         let is_full = history.len() as u64 >= events || history.bytes() > bytes;
-        status.history_limits = is_full.then(|| HistoryLimits::new(events, bytes));
-        if let Some(raft) = &mut status.raft {
-            raft.quota_bytes = limits.quota_bytes;
-            raft.quota_used_bytes = self.replica.quota_used(limits.quota_bytes.unwrap_or(u64::MAX));
-        }
+        is_full.then(|| HistoryLimits::new(events, bytes))
     }
 
     /// Fills in the fields of `status` that describe the Raft log and the replicated state.
@@ -95,8 +95,8 @@ impl RaftMode {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,
             history_bytes: state.history.bytes(),
-            quota_bytes: None,
-            quota_used_bytes: 0,
+            quota_bytes: self.replica.limits.quota_bytes,
+            quota_used_bytes: self.replica.quota_used(),
             leases: state.leases.len() as u64,
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,
@@ -106,7 +106,7 @@ impl RaftMode {
             node_version: PROTOCOL,
             held_back_by,
         });
-        self.report_limits(StorageLimits::from(&self.replica.config().keeping), status);
+        status.history_limits = self.reached_history_limits();
         for peer in &mut status.peers {
             let node = raft.configuration().named(&peer.name);
             if let Some(lag) = node.and_then(|node| raft.lag_of(node)) {
@@ -202,15 +202,14 @@ impl RaftMode {
     /// error is a human-readable reason.
     pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
         let raft = self.raft();
-        // Writes are limited by the leader's quota, not by this node's. Without a link to the
-        // leader, check this node's quota instead.
+        // Only the leader knows whether it has just refused a write.
         let reporting = raft.leader().filter(|leader| raft.is_connected(*leader));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
             Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
                 Err(format!("the quota of {}, the leader, is used up", leader.name))
             }
             None if self.leadership.is_over_quota(&self.replica) => {
-                let quota = self.replica.config().keeping.quota_bytes.unwrap_or_default();
+                let quota = self.replica.limits.quota_bytes.unwrap_or_default();
                 Err(format!("the quota of {quota} bytes is used up"))
             }
             Some(_) | None => raft.has_space_for_writes(now),

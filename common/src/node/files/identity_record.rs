@@ -8,8 +8,8 @@
 //! and addresses can outgrow a slot. The file is then replaced by a larger one, which needs free
 //! space once.
 //!
-//! Format 4 is format 3 with the cluster version before the record. Only clusters without a log
-//! write format 4, because the others have their version in the log.
+//! Format 4 is format 3 with the cluster version before the record. Clusters with a log have their
+//! version there, and repeat it here only from version 6 on.
 
 use distdb_protocol::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use serde::Serialize;

@@ -122,9 +122,16 @@ impl<D: Disk> Storage<D> {
         segment_bytes: u64,
         keep: impl FnMut(WalFrameRecords),
     ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
-        let owner = None;
-        let log = None;
-        let mut storage = Self { disk, segment_bytes, owner, record_slot: None, log, vote: None };
+        let mut storage = Self {
+            disk,
+            segment_bytes,
+            owner: None,
+            record_slot: None,
+            record: None,
+            log_version: 1,
+            log: None,
+            vote: None,
+        };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(stored) = storage.read_record(&files)? else {
             storage
@@ -168,7 +175,12 @@ impl<D: Disk> Storage<D> {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
             let read = identity_record::read::<NodeIdentityRecord>(&bytes);
             let (version, mut stored) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
-            stored.identity.broadcast.members.raise_version(version);
+            if stored.identity.mode.has_log() {
+                self.log_version = version;
+            } else {
+                stored.identity.broadcast.members.raise_version(version);
+            }
+            self.record = Some(stored.clone());
             self.record_slot = Some(identity_record::slot_bytes(bytes.len()));
             return Ok(Some(stored));
         }

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use distdb_protocol::access::STRICT_VERSION;
+
 use crate::consensus;
 use crate::modes::causal;
 use crate::node::files::commit::WalCommitRecords;
@@ -32,6 +34,21 @@ impl<D: Disk> Save<Record> for Storage<D> {
 }
 
 impl<D: Disk> Storage<D> {
+    /// Marks the identity file with the log's cluster `version`, from version 6 on. An older
+    /// release then refuses the directory for its version, instead of calling the log damaged.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn mark_version(&mut self, version: u32) -> io::Result<()> {
+        if version < STRICT_VERSION || version <= self.log_version {
+            return Ok(());
+        }
+        self.log_version = version;
+        let Some(stored) = self.record.take() else { return Ok(()) };
+        self.write_record(&stored.identity, stored.has_log)
+    }
+
     fn save_identity(&mut self, identity: &Identity) -> io::Result<()> {
         let cluster = identity.broadcast.cluster;
         let node = identity.broadcast.node;
@@ -84,7 +101,9 @@ impl<D: Disk> Storage<D> {
 
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
         let stored = NodeIdentityRecord { identity: identity.clone(), has_log };
-        let copy = identity_record::encode(&stored, identity.broadcast.members.version());
+        let version = identity.broadcast.members.version().max(self.log_version);
+        let copy = identity_record::encode(&stored, version);
+        self.record = Some(stored);
         let Some(slot) = self.record_slot.filter(|slot| copy.len() <= *slot) else {
             let file = identity_record::file(&copy);
             self.disk.replace(RECORD, &file)?;

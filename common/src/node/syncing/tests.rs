@@ -301,11 +301,13 @@ fn an_abandoned_request_is_not_delegated() {
 }
 
 #[test]
-fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
+fn a_backup_is_not_delegated_if_its_rule_is_gone() {
     let mut driver = ManualSyncNode::start(Mode::Raft);
-    driver.request(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    driver.request(1, r#"{"op":"access_allow","who":"7","rights":["admin"]}"#);
+    driver.sync_all();
+    driver.request(3, r#"{"op":"access_remove","who":"7"}"#);
     let actor = Actor::new(7, "alice", &driver.node.config.name);
-    let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
+    let user = Some(User { actor, names: vec!["7".to_owned()], is_privileged: false }.into());
     let call = Call { user, ..Call::parse(br#"{"op":"backup"}"#).expect("a request") };
     let id = RequestId { connection: 2, sequence: 0 };
     let mut effects = Effects::default();
@@ -325,9 +327,11 @@ fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
 #[test]
 fn a_change_that_was_made_is_not_reported_as_denied() {
     let mut driver = ManualSyncNode::start(Mode::Raft);
-    driver.request(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    driver.request(1, r#"{"op":"access_allow","who":"7","rights":["admin"]}"#);
+    driver.sync_all();
+    driver.request(3, r#"{"op":"access_remove","who":"7"}"#);
     let actor = Actor::new(7, "alice", &driver.node.config.name);
-    let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
+    let user = Some(User { actor, names: vec!["7".to_owned()], is_privileged: false }.into());
     let seats = Call::parse(br#"{"op":"member_seats","seats":7}"#).expect("a request");
     let id = RequestId { connection: 2, sequence: 0 };
     driver.step(Input::Request { id, call: Call { user, ..seats } });

@@ -141,7 +141,8 @@ impl RestoreAssembler {
         self.summary.head.causal = summary.head.causal.clone();
         if !self.is_partial {
             let agents = summary.agents.clone().or(self.summary.agents.take());
-            self.summary = Summary { agents, ..summary };
+            let voters = summary.voters.clone().or(self.summary.voters.take());
+            self.summary = Summary { agents, voters, ..summary };
             return self.check();
         }
         let why = || format!("modes were changed twice at that time; try revision {before}");
@@ -252,10 +253,16 @@ impl RestoreAssembler {
             assembly.add(row);
         }
         let Self {
-            summary: Summary { head, agents, .. }, store, history, causal, broadcast, ..
+            summary: Summary { head, is_strict, agents, voters, .. },
+            store,
+            history,
+            causal,
+            broadcast,
+            ..
         } = self;
         let mut state =
             assembly.around(store, history).filter(|_| self.is_sound).ok_or(INCONSISTENT)?;
+        Arc::make_mut(&mut state.rules).is_strict = is_strict;
         state.revision = head.revision;
         state.log_ms = head.log_ms;
         state.agents = Arc::new(Agents::awaiting(&agents.unwrap_or_default(), head.log_ms));
@@ -273,7 +280,7 @@ impl RestoreAssembler {
             ..Default::default()
         };
         let mut contents =
-            Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast };
+            Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast, voters };
         if self.is_partial {
             drop_displaced(&mut contents);
         } else if contents.hash() != head.hash {

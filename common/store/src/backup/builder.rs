@@ -263,6 +263,7 @@ impl Builder {
             state,
             causal: Default::default(),
             broadcast: Default::default(),
+            voters: None,
         })
     }
 }

@@ -91,10 +91,14 @@ pub(super) fn write(
     let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
     let steps = steps.unwrap_or_default();
     let head = now.head(Some(since), then.is_none());
-    let agents =
-        Some(now.agents()).filter(|agents| then.is_none_or(|then| then.agents() != *agents));
+    let agents = Some(now.agents()).filter(|agents| {
+        then.is_none_or(|then| then.agents() != *agents || then.voters != now.voters)
+    });
     let is_idle = head.revision == since && steps.is_empty() && agents.is_none();
-    if is_idle && then.is_some_and(|then| then.hash() == head.hash) {
+    let is_same = |then: &Contents| {
+        then.hash() == head.hash && then.state.rules.is_strict == now.state.rules.is_strict
+    };
+    if is_idle && then.is_some_and(is_same) {
         return Ok(());
     }
     let first = first_rows(now, &steps, then);
@@ -105,7 +109,7 @@ pub(super) fn write(
         marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
         ..detail
     };
-    let mut writer = BackupSectionWriter::begin(&head, &detail, agents.as_deref(), out)?;
+    let mut writer = BackupSectionWriter::begin(&head, &detail, agents.as_deref(), now, out)?;
     writer.add(first.into_iter())?;
     let mut changes = changes_after(now, journal, since).peekable();
     for JournalRowDelta { mark, removed, added } in steps {

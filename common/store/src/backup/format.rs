@@ -11,7 +11,8 @@
 //! growing.
 //!
 //! The head's frame continues with metadata, which version 0.2.0 neither writes nor reads. The list
-//! of agents may follow, which versions before 0.6.0 ignore.
+//! of agents may follow, and after that the settings of the voters. A reader ignores what follows
+//! the parts that it knows.
 //!
 //! In a file from `etcdctl snapshot save`, the section is followed by zeros up to a multiple of 512
 //! bytes, and then by the SHA-256 of everything before. The hash is for etcd's tools; distdb relies
@@ -28,6 +29,7 @@ use distdb_protocol::ops::watching::EventKind;
 use distdb_protocol::sizes::ITEM_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{Contents, VoterSettings};
 use crate::broadcast;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::version::Version;
@@ -41,6 +43,10 @@ use crate::kv::store;
 pub const MAGIC: &[u8; 14] = b"distdb-backup\n";
 
 const FORMAT: u16 = 1;
+
+/// The format of a cluster whose access rules always apply. It is encoded like [`FORMAT`], but
+/// release 0.7.0 refuses it, because that would open a cluster without rules to everybody.
+const STRICT_FORMAT: u16 = 2;
 
 /// A backup's items are compressed in blocks (frames). A frame ends with the item that brings its
 /// uncompressed size to at least this many bytes.
@@ -129,10 +135,14 @@ pub struct Head {
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub head: Head,
+    /// Whether the section has [`STRICT_FORMAT`].
+    pub(super) is_strict: bool,
     pub(super) detail: Option<BackupSectionMetadata>,
     /// The names and roles of the agents that are enrolled in the cluster. `None` if the list has
     /// not changed since the previous backup section.
     pub(super) agents: Option<Arc<[BackedUpAgent]>>,
+    /// Written together with `agents`, so `None` if neither has changed.
+    pub(super) voters: Option<VoterSettings>,
 }
 
 /// The metadata that follows the header of a full or incremental backup. Don't add fields here. To
@@ -264,13 +274,15 @@ impl<W: Write> BackupSectionWriter<W> {
         head: &Head,
         detail: &BackupSectionMetadata,
         agents: Option<&[BackedUpAgent]>,
+        contents: &Contents,
         mut out: W,
     ) -> io::Result<Self> {
         out.write_all(MAGIC)?;
-        out.write_all(&FORMAT.to_le_bytes())?;
+        let format = if contents.state.rules.is_strict { STRICT_FORMAT } else { FORMAT };
+        out.write_all(&format.to_le_bytes())?;
         let mut chunk = postcard::to_stdvec(&(head, detail)).expect("a head has no unsized part");
         if let Some(agents) = agents {
-            append_agents(agents, &mut chunk);
+            append_agents(agents, contents.voters.as_ref(), &mut chunk);
         }
         let mut writer = Self { out, chunk, crc: 0 };
         writer.flush()?;
@@ -310,11 +322,19 @@ impl<W: Write> BackupSectionWriter<W> {
     }
 }
 
-/// Appends the list of enrolled agents to `chunk`, the header frame of a backup. The list is cut
-/// short if it does not fit, which happens only if most names are very long.
-fn append_agents(mut agents: &[BackedUpAgent], chunk: &mut Vec<u8>) {
+/// Appends the enrolled agents and `voters` to `chunk`, the header frame of a backup. The list of
+/// agents is cut short if it does not fit, which happens only if most names are very long.
+fn append_agents(
+    mut agents: &[BackedUpAgent],
+    voters: Option<&VoterSettings>,
+    chunk: &mut Vec<u8>,
+) {
     loop {
-        let bytes = postcard::to_stdvec(agents).expect("an agent has no unsized part");
+        let bytes = match voters {
+            Some(voters) => postcard::to_stdvec(&(agents, voters)),
+            None => postcard::to_stdvec(agents),
+        };
+        let bytes = bytes.expect("an agent has no unsized part");
         if chunk.len() + bytes.len() <= PLAIN_BYTES_MAX || agents.is_empty() {
             return chunk.extend(bytes);
         }
@@ -445,16 +465,25 @@ impl<R: Read> Reader<R> {
         if !MAGIC.starts_with(&magic) {
             return Err(BackupError::Damaged("it is not a distdb backup"));
         }
-        match u16::from_le_bytes(self.word()?) {
-            FORMAT => self.crc = 0,
+        let format = u16::from_le_bytes(self.word()?);
+        match format {
+            FORMAT | STRICT_FORMAT => self.crc = 0,
             other => return Err(BackupError::Format(other)),
         }
         let chunk = self.chunk()?.unwrap_or_default();
         let (head, rest) = postcard::take_from_bytes(&chunk)
             .map_err(|_| BackupError::Damaged("its header can't be read"))?;
         let (detail, rest) = postcard::take_from_bytes(rest).ok().unzip();
-        let agents = rest.and_then(|rest| postcard::from_bytes::<Vec<_>>(rest).ok()).map(Arc::from);
-        Ok(Some(Summary { head, detail, agents }))
+        let (agents, rest) =
+            rest.and_then(|rest| postcard::take_from_bytes::<Vec<_>>(rest).ok()).unzip();
+        let voters = rest.and_then(|rest| postcard::from_bytes(rest).ok());
+        Ok(Some(Summary {
+            head,
+            is_strict: format == STRICT_FORMAT,
+            detail,
+            agents: agents.map(Arc::from),
+            voters,
+        }))
     }
 
     /// Reads the data items of the current backup section, and passes them to `each`. If this

@@ -33,9 +33,9 @@ pub struct Restored {
     /// The highest revision that the backed-up cluster is known to have reached. It may be later
     /// than the restored revision.
     pub reached: u64,
-    /// Whether the backup has a gap at the time to restore. `contents` is then the last state
-    /// before the gap, and may lack later changes.
-    pub is_before_gap: bool,
+    /// Set if the backup ends before the time to restore, or has a gap there. `contents` is then the
+    /// last state before that, and may lack later changes.
+    pub uncovered: Option<Doubt>,
 }
 
 impl Restored {
@@ -73,8 +73,14 @@ pub fn restore(
     if let (Err(error), Some(_)) = (walked, seek.open_end()) {
         return Err(good_up_to(last.head.revision, error));
     }
-    let (restored, _) = replay(parts, &*bytes, Some((seek.finish()?.0.count, until)))?;
-    Ok(Restored { reached: restored.reached.max(last.head.revision), ..restored })
+    let (stop, doubts) = seek.finish()?;
+    let (restored, _) = replay(parts, &*bytes, Some((stop.count, until)))?;
+    let reached = restored.reached.max(last.head.revision);
+    Ok(Restored { reached, uncovered: uncovered(&doubts), ..restored })
+}
+
+fn uncovered(doubts: &[Doubt]) -> Option<Doubt> {
+    doubts.iter().find(|doubt| matches!(doubt, Doubt::Gap(_) | Doubt::End(_))).cloned()
 }
 
 /// Why a directory can't be restored.
@@ -164,7 +170,7 @@ fn seek_and_replay<R: Read>(
     }
     let ends = scans.iter().filter_map(|scan| Some(scan.ends.as_ref()?.1.head.revision));
     restored.reached = ends.chain(chains.iter().map(|chain| chain.revision)).fold(0, u64::max);
-    restored.is_before_gap = warnings.iter().any(|warning| matches!(warning, Doubt::Gap(_)));
+    restored.uncovered = uncovered(&warnings);
     Ok((restored, warnings))
 }
 
@@ -265,7 +271,7 @@ fn replay(
         Some(_) | None => {}
     }
     let reached = state.revision;
-    Ok((Restored { contents, reached, is_before_gap: false }, warning.into_iter().collect()))
+    Ok((Restored { contents, reached, uncovered: None }, warning.into_iter().collect()))
 }
 
 fn good_up_to(revision: u64, error: BackupError) -> BackupError {

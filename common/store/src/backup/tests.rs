@@ -69,6 +69,7 @@ fn moments_of(lines: &[&str]) -> Vec<Contents> {
             state,
             causal,
             broadcast,
+            voters: None,
         });
     }
     all

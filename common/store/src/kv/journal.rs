@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use distdb_protocol::access::Rules;
 use distdb_protocol::modes::ModeTable;
+use distdb_protocol::sizes::scaled;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
@@ -98,8 +99,9 @@ struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
+    bytes_max: usize,
     /// The largest Raft log entry among the buffered changes, as
-    /// `(its revision, bytes of its changes)`. It is exempt from [`BACKLOG_BYTES_MAX`], so that one
+    /// `(its revision, bytes of its changes)`. It is exempt from `bytes_max`, so that one
     /// huge delete does not push out all other changes.
     largest: (u64, usize),
 }
@@ -121,7 +123,8 @@ impl Journal {
     /// Empties the journal, and restarts it from `state`, a snapshot taken at the log index
     /// `index`.
     pub fn skip_to(&mut self, index: u64, state: &State) {
-        let backlog = self.backlog.as_ref().map(|_| JournalKeyChanges::after(state.revision));
+        let bytes_max = self.backlog.as_ref().map(|backlog| backlog.bytes_max);
+        let backlog = bytes_max.map(|bytes| JournalKeyChanges::after(state.revision, bytes));
         *self = Self { backlog, ..Self::new(index, state) };
     }
 
@@ -154,17 +157,29 @@ impl Journal {
         }
     }
 
+    /// Takes over the access rules of `state`, which a change of the cluster version has edited.
+    /// That entry has no time, so it is no step, and a backup gets the rules with its first rows.
+    pub fn adopt_rules(&mut self, state: &State) {
+        self.tables.rules = Arc::clone(&state.rules);
+    }
+
     /// Makes the journal keep key changes for a continuous backup, and drops those up to
     /// `revision`, which the backup has already fetched. With `None`, the journal stops keeping key
-    /// changes.
-    pub fn keep_after(&mut self, revision: Option<u64>) {
+    /// changes. Their size limit follows the machine's `memory_bytes`.
+    pub fn keep_after(&mut self, revision: Option<u64>, memory_bytes: u64) {
+        let bytes_max = scaled(BACKLOG_BYTES_MAX, memory_bytes).max(STEPS_BYTES_MAX);
+        self.keep(revision, bytes_max);
+    }
+
+    fn keep(&mut self, revision: Option<u64>, bytes_max: usize) {
         let Some(revision) = revision else { return self.backlog = None };
-        let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
+        let empty = |after| JournalKeyChanges::after(after, bytes_max);
+        let backlog = self.backlog.get_or_insert_with(|| empty(self.revision));
         // Fast path: if all buffered changes have been fetched, drop them at once. This frees no
         // memory here, and so is cheap: the running backup has a clone of the journal, which shares
         // them.
         if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
-            *backlog = JournalKeyChanges::after(last.revision);
+            *backlog = empty(last.revision);
         }
         while backlog.changes.front().is_some_and(|first| first.revision <= revision) {
             backlog.drop_oldest();
@@ -176,7 +191,8 @@ impl Journal {
     /// clone has missed. That progress is carried over.
     pub fn replace(&mut self, later: Self) {
         let earlier = std::mem::replace(self, later);
-        self.keep_after(earlier.backlog.map(|backlog| backlog.after));
+        let bytes_max = earlier.backlog.as_ref().map_or(0, |backlog| backlog.bytes_max);
+        self.keep(earlier.backlog.map(|backlog| backlog.after), bytes_max);
     }
 
     /// Returns the key changes after `revision` for a continuous backup, or `None` if the journal
@@ -264,7 +280,7 @@ impl JournalTableCopies {
         }
         if !Arc::ptr_eq(&self.rules, &state.rules) {
             let [old, new] = [&self.rules, &state.rules].map(|rules| rules.rows().collect());
-            report_differing_rows(old, new, Part::Access, &mut each);
+            report_differing_rows(old, new, Part::from, &mut each);
             self.rules = Arc::clone(&state.rules);
         }
     }
@@ -290,8 +306,8 @@ fn report_differing_rows<R: PartialEq>(
 }
 
 impl JournalKeyChanges {
-    fn after(revision: u64) -> Self {
-        Self { after: revision, changes: Vector::new(), bytes: 0, largest: (0, 0) }
+    fn after(revision: u64, bytes_max: usize) -> Self {
+        Self { after: revision, changes: Vector::new(), bytes: 0, bytes_max, largest: (0, 0) }
     }
 
     fn add_entry<'a>(&mut self, revision: u64, changes: impl Iterator<Item = &'a Event>) {
@@ -304,7 +320,7 @@ impl JournalKeyChanges {
         if self.bytes - before > self.largest.1 || self.largest.0 <= self.after {
             self.largest = (revision, self.bytes - before);
         }
-        while self.bytes > BACKLOG_BYTES_MAX + self.largest.1 {
+        while self.bytes > self.bytes_max + self.largest.1 {
             self.drop_oldest();
         }
     }
@@ -345,7 +361,7 @@ mod tests {
         let put = Command::Asked(Request::put(Key::try_from("k").expect("a key"), value));
         state.apply(1, Stamp::default(), &put.encode(&Origin::default()));
         let template = state.history.unswept_after(1).next().expect("the put");
-        let mut backlog = JournalKeyChanges::after(1);
+        let mut backlog = JournalKeyChanges::after(1, BACKLOG_BYTES_MAX);
         let mut add = |revision, count| {
             let mut change = template.clone();
             change.revision = revision;

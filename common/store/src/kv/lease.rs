@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use distdb_protocol::access::Actor;
+use distdb_protocol::access::{Actor, Scope};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use imbl::{OrdMap, OrdSet};
@@ -61,16 +61,22 @@ impl Lease {
         if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
     }
 
-    /// Whether the lease has a key that starts with `prefix`. This takes a single tree lookup.
-    pub fn has_key_below(&self, prefix: &str) -> bool {
-        let first = self.keys.range::<_, Key>(keys_from(prefix)).next();
-        first.is_some_and(|key| key.as_str().starts_with(prefix))
+    /// Whether the lease has a key that `scope` covers. This takes a single tree lookup.
+    pub fn has_key_in(&self, scope: Scope<'_>) -> bool {
+        let first = |from| self.keys.range::<_, Key>(keys_from(from)).next();
+        scope
+            .key
+            .into_iter()
+            .chain([scope.prefix])
+            .filter_map(first)
+            .any(|key| scope.has(key.as_str()))
     }
 
-    /// Whether the lease claims a lock whose name starts with `prefix`.
-    pub fn has_claim_below(&self, prefix: &str) -> bool {
-        let first = self.locks.range::<_, Key>(keys_from(prefix)).next();
-        first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
+    /// Whether the lease claims a lock that `scope` covers.
+    pub fn has_claim_in(&self, scope: Scope<'_>) -> bool {
+        let first = |from| self.locks.range::<_, Key>(keys_from(from)).next();
+        let mut firsts = scope.key.into_iter().chain([scope.prefix]).filter_map(first);
+        firsts.any(|(name, _)| scope.has(name.as_str()))
     }
 
     /// Returns the index of the last Raft entry that granted or renewed this lease. Returns `None`

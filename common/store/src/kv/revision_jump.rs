@@ -70,6 +70,11 @@ const FIXED_GAP_MIN: u64 = 1 << 30;
 /// assumed to be wrong, and a fixed number of revisions is skipped instead.
 const GAP_WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// Whether `revision` is as high as after a restore, which few clusters reach by writing.
+pub fn may_follow_restore(revision: u64) -> bool {
+    revision >= FIXED_GAP_MIN
+}
+
 /// Returns the revision at which a cluster continues after a restore or a recovery. It must lie
 /// well above `reached`, the highest known revision, because the lost cluster may have gone
 /// further.

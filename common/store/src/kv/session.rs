@@ -191,7 +191,13 @@ impl Sessions {
 
     /// Whether the table can record a write of `client`: it knows the client, or has space for it.
     pub fn admits(&self, client: u128) -> bool {
-        self.sessions.len() < CLIENTS_MAX || self.sessions.contains_key(&client)
+        self.admits_within(client, CLIENTS_BYTES_MAX as u64)
+    }
+
+    /// Like [`Self::admits`], for a table whose clients may take `bytes_max`.
+    pub fn admits_within(&self, client: u128, bytes_max: u64) -> bool {
+        (self.sessions.len() as u64) < bytes_max / CLIENT_BYTES as u64
+            || self.sessions.contains_key(&client)
     }
 
     /// Records the outcome of the write that the log entry at `index` executed.

@@ -27,7 +27,7 @@ pub use scan::CachedSortedScan;
 
 use std::sync::Arc;
 
-use distdb_protocol::access::{Actor, Rules};
+use distdb_protocol::access::{Actor, Rules, STRICT_VERSION};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::invitation::Invitations;
 use distdb_protocol::modes::{Mode, ModeTable};
@@ -141,6 +141,9 @@ impl State {
         self.history.set_cluster_version(version);
         if self.agents.cluster_version() != version {
             Arc::make_mut(&mut self.agents).set_cluster_version(version);
+        }
+        if self.rules.is_strict != (version >= STRICT_VERSION) {
+            Arc::make_mut(&mut self.rules).is_strict = version >= STRICT_VERSION;
         }
     }
 

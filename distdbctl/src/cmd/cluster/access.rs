@@ -3,10 +3,11 @@
 mod locked_out;
 
 use clap::Subcommand;
-use distdb_protocol::access::Right;
+use distdb_protocol::access::{AccessRule, Coverage, Right, STRICT_VERSION};
 use distdb_protocol::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::status::Status;
 
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::prefix_checks::NeighbourSearch;
@@ -29,9 +30,10 @@ pub(crate) enum AccessCommand {
         /// The permissions, separated by commas
         #[arg(value_enum, value_delimiter = ',', num_args = 1, required = true, action = clap::ArgAction::Set)]
         rights: Vec<RightName>,
-        /// Only for keys and locks with this prefix; default: all
+        /// Only for this key or lock and the folder below it, or for a prefix that ends in a
+        /// separator; default: all
         prefix: Option<String>,
-        /// Confirm the first rule, which locks out all other users
+        /// At cluster version 5: confirm the first rule, which locks out all other users
         #[arg(long)]
         yes: bool,
     },
@@ -48,7 +50,7 @@ pub(crate) enum AccessCommand {
         rights: Option<Vec<RightName>>,
         /// Only from the rule with this prefix; default: from all
         prefix: Option<String>,
-        /// Confirm removing the last rule, which lets everyone do everything
+        /// At cluster version 5: confirm removing the last rule, which lets everyone do everything
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -89,7 +91,14 @@ pub(crate) fn run(
     access(command)?.run(client, output)
 }
 
-/// Before `access allow` adds a rule, warns about connected users who would lose access. If
+/// Whether the cluster is at a version at which a rule can lock nobody out, and covers no
+/// neighbour. If the node can't tell, the request that follows fails too.
+fn is_strict(client: &mut CliNodeClient) -> bool {
+    let status = locked_out::look_up::<Status>(client, Request::Status);
+    status.and_then(|status| status.raft).is_some_and(|raft| raft.cluster_version >= STRICT_VERSION)
+}
+
+/// At cluster version 5, warns about connected users who would lose access by a new rule. If
 /// `--yes` has confirmed a prefix that covers a neighbour, it also names that neighbour.
 pub(crate) fn warn_of_effects(
     client: &mut CliNodeClient,
@@ -97,6 +106,9 @@ pub(crate) fn warn_of_effects(
     output: &CliOutputStreams,
 ) {
     let AccessCommand::Allow { who, rights, prefix, yes } = command else { return };
+    if is_strict(client) {
+        return;
+    }
     let rights = rights.iter().copied().map(Right::from).collect();
     let prefix = prefix.clone().unwrap_or_default();
     let rule = Allow { who: who.clone(), rights, prefix, yes: *yes };
@@ -129,7 +141,9 @@ pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError>
         AccessCommand::Allow { who, rights, prefix: Some(prefix), yes: false } => {
             let rule = Allow { who, rights: all(rights), prefix: prefix.clone(), yes: false };
             let prepared = printing_rules(Request::AccessAllow(rule));
-            return Ok(prepared.checking(move |client| refuse_neighbour(client, &prefix)));
+            return Ok(prepared.checking(move |client| {
+                if is_strict(client) { Ok(()) } else { refuse_neighbour(client, &prefix) }
+            }));
         }
         AccessCommand::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
             who,
@@ -157,10 +171,14 @@ pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError>
 
 fn printing_rules(request: Request) -> PreparedRequest {
     PreparedRequest::new(request, |AccessRules { rules }| {
+        const COLUMNS: &[&str] = &["who", "rights", "prefix", "also"];
+        let is_wide = |rule: &AccessRule| rule.covers == Some(Coverage::LongerNames);
+        let width = COLUMNS.len() - usize::from(!rules.iter().any(is_wide));
         let rows = rules.iter().map(|rule| {
             let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
-            vec![rule.who.clone(), rights.join(","), rule.prefix.clone()]
+            let also = if is_wide(rule) { "longer names" } else { "-" };
+            [&rule.who, &rights.join(","), &rule.prefix, also].map(str::to_owned)[..width].to_vec()
         });
-        CommandOutput::each(TextOutput::Table(&["who", "rights", "prefix"], rows.collect()), rules)
+        CommandOutput::each(TextOutput::Table(&COLUMNS[..width], rows.collect()), rules)
     })
 }

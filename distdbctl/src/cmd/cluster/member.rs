@@ -5,7 +5,8 @@ pub(crate) mod credentials;
 pub(crate) mod flags;
 pub(crate) mod placement;
 
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::admin::{OfMember, Seats};
@@ -13,7 +14,7 @@ use distdb_protocol::ops::agents::AgentInvite;
 use distdb_protocol::ops::cluster::{MemberChanged, Settings};
 use distdb_protocol::ops::forming::{SecretList, Secrets};
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::status::{Members, PeerState, Status};
+use distdb_protocol::ops::status::{MemberStatus, Members, PeerState, Status};
 use distdb_protocol::ops::trust::Invite;
 use distdb_protocol::time::millis;
 use serde::de::DeserializeOwned;
@@ -32,6 +33,8 @@ use crate::term::output::CliOutputStreams;
 /// warning.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+const CONTACT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
     and can join again; to rotate it, run distdbctl secret add NEW and distdbctl secret remove \
     OLD (distdbctl help rotate has all steps)";
@@ -44,15 +47,22 @@ const TWO_LEFT_WARNING: &str = "until a third member votes, the cluster tolerate
 pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError> {
     Ok(match member {
         MemberCommand::Invite { name, uses, ttl, observer, agent: None } => {
-            let invite = Invite { name, uses, ttl_ms: millis(ttl), observer, ..Invite::new() };
-            credentials::invite(Request::MemberInvite(invite))
+            let ttl_ms = millis(ttl);
+            let invite =
+                Invite { name, uses: uses.unwrap_or(1), ttl_ms, observer, ..Invite::new() };
+            let prepared = credentials::invite(Request::MemberInvite(invite))?;
+            if uses.is_some() {
+                prepared.checking(credentials::check_counts_uses)
+            } else {
+                prepared
+            }
         }
         MemberCommand::Invite { name, uses, ttl, agent: Some(role), .. } => {
             let mut invite = AgentInvite::new(role);
             invite.name = name;
-            invite.uses = uses;
+            invite.uses = uses.unwrap_or(1);
             invite.ttl_ms = millis(ttl);
-            credentials::invite(Request::AgentInvite(invite))
+            credentials::invite(Request::AgentInvite(invite))?
         }
         MemberCommand::Agents => return Err(CliError::usage("agents is not allowed in a batch")),
         MemberCommand::Revoke { name, if_exists } => agents::revoke(name).if_exists(if_exists),
@@ -94,8 +104,11 @@ pub(crate) fn remove(
 ) -> Result<CliExitCode, CliError> {
     let mut warnings = Vec::new();
     let MemberChangeArgs { member, dry_run, .. } = &args.change;
-    if has_causal_keys(client) && is_down(client, member) {
+    if args.force && has_causal_keys(client) && is_down(client, member) {
         warnings.push(unsent_warning(member));
+    }
+    if !args.force && has_causal_keys(client) {
+        await_contact(client, member);
     }
     let listed = look_up::<SecretList>(client, &Request::Secrets(Secrets::new()));
     if !dry_run && listed.is_some_and(|reply| !reply.secrets.is_empty()) {
@@ -106,7 +119,7 @@ pub(crate) fn remove(
 
 pub(crate) fn prune(
     client: &mut CliNodeClient,
-    down_for: Option<Duration>,
+    down_for: Duration,
     dry_run: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
@@ -122,6 +135,27 @@ fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -
 fn has_causal_keys(client: &mut CliNodeClient) -> bool {
     let status = look_up::<Status>(client, &Request::Status);
     status.is_some_and(|status| status.modes.iter().any(|row| row.mode == Mode::Causal))
+}
+
+/// Waits until the node hears from `member` again, or considers it down. A member that has just
+/// been cut off still counts as connected, although it may hold writes that it has never reported.
+fn await_contact(client: &mut CliNodeClient, member: &str) {
+    let begun = Instant::now();
+    let is_named = |listed: &&MemberStatus| listed.id.to_string() == member;
+    let members = look_up::<Members>(client, &Request::Members).map(|reply| reply.members);
+    let name =
+        members.iter().flatten().find(is_named).map_or(member, |listed| listed.name.as_str());
+    while begun.elapsed() < client.timeout() {
+        let waited_ms = millis(begun.elapsed());
+        let peers =
+            look_up::<Status>(client, &Request::Status).into_iter().flat_map(|status| status.peers);
+        let mut silent =
+            peers.filter(|peer| peer.last_contact_ms.is_some_and(|ms| ms >= waited_ms));
+        if !silent.any(|peer| peer.name.as_str() == name && peer.state != PeerState::Down) {
+            return;
+        }
+        thread::sleep(CONTACT_POLL_INTERVAL);
+    }
 }
 
 fn is_down(client: &mut CliNodeClient, member: &str) -> bool {

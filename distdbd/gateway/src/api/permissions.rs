@@ -1,5 +1,4 @@
-//! Warns if the access rules give the gateway's Unix user no permission at all, or if nothing
-//! restricts what the gateway's clients can do.
+//! Warns if the access rules give the gateway's Unix user no permission at all.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,7 +6,6 @@ use std::time::Duration;
 
 use distdb_protocol::client::Error;
 use distdb_protocol::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
-use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::Request;
 
@@ -41,26 +39,6 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
         }
         was_denied = outcome.is_err();
         tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-}
-
-/// Logs a warning if every local user can act as an administrator through the gateway. The caller
-/// must have checked that the gateway listens on loopback, and requires no client certificate.
-pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
-    // Test whether the gateway's own Unix user is an administrator, by listing the etcd roles. If
-    // it is not, its clients can't act as administrators either. If it is, only etcd's
-    // authentication (`facts.enabled`) keeps them from doing so.
-    let is_restricted =
-        match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
-            Ok(facts) => facts.enabled,
-            Err(error) => error.code() == Some(ErrorCode::Denied),
-        };
-    if !is_restricted {
-        tracing::warn!(
-            "anyone on this machine can act as an administrator through the gateway's port; \
-             restrict its user with 'distdbctl access allow', enable etcd's authentication, or \
-             use --client-ca"
-        );
     }
 }
 

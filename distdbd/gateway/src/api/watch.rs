@@ -271,12 +271,10 @@ impl WatchStream {
     }
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
-        // As in etcd, the user's permissions are checked only when a watch is created. They are not
-        // checked again when the gateway resubscribes a watch that it had paused.
         let is_new = self.creates_before(id).is_some();
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let request = Request::WatchRange(watcher.request());
-        let request = if is_new { self.caller.wrap(request) } else { request };
+        let request = if is_new { self.caller.wrap(request) } else { self.caller.rewrap(request) };
         watcher.subscription = Some(self.feeds.subscribe(&self.node.feed_pool, id, request)?);
         Ok(())
     }

@@ -54,6 +54,13 @@ impl CallPrincipal {
             Some(_) | None => request,
         }
     }
+
+    /// Attaches the client's etcd user to a request that resumes a watch. A running watch needs its
+    /// user's permissions, but outlasts the password, so the credential is left out.
+    pub(crate) fn rewrap(&self, request: Request) -> Request {
+        let Self::Known(identity) = self else { return request };
+        request.of_etcd_user(EtcdUser { credential: None, ..identity.user.clone() })
+    }
 }
 
 impl ClientIdentity {

@@ -114,7 +114,7 @@ impl AdmittedCall {
     /// handler's future is dropped.
     pub(super) async fn unary<Q, A, F>(self, handler: fn(CallContext, Q) -> F) -> HttpResponse
     where
-        Q: Message + Json + Default,
+        Q: Message + Json + Default + 'static,
         A: Message + Json + ChunkedProtobufEncode,
         F: Future<Output = Result<A, Status>>,
     {

@@ -4,6 +4,7 @@
 //! windows in `server.rs` limit them, for each stream and each connection. A short unread message
 //! takes about 300 bytes.
 
+use std::any::TypeId;
 use std::future::poll_fn;
 use std::io::Read;
 use std::pin::Pin;
@@ -15,9 +16,11 @@ use hyper::body::{Body, Incoming};
 use tokio::time::timeout;
 
 use crate::metrics::{self, GaugeIncrementGuard};
+use crate::proto::TxnRequest;
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{PREFIX_BYTES, WireFormat};
+use crate::wire::txn_size::{self, JSON_OBJECTS_MAX, JSON_VALUES_MAX};
 
 /// The size limit of a gRPC request, as in etcd. It is a little above the size limit of a write. So
 /// a write that is slightly too large still reaches its handler, which returns a clearer error.
@@ -65,7 +68,9 @@ impl RequestReader {
 
     /// Reads the single request message of a call whose requests are not streamed. In JSON, an
     /// empty body counts as an empty message.
-    pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
+    pub(crate) async fn only<M: Message + Json + Default + 'static>(
+        &mut self,
+    ) -> Result<M, Status> {
         let late = || Status::own(Code::DeadlineExceeded, "the request is arriving too slowly");
         let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;
         if self.format == WireFormat::Json && !self.body.is_end_stream() {
@@ -82,7 +87,9 @@ impl RequestReader {
     }
 
     /// Reads the next request of a stream, or returns `None` after the last. This is cancel safe.
-    pub(crate) async fn next<M: Message + Json + Default>(&mut self) -> Result<Option<M>, Status> {
+    pub(crate) async fn next<M: Message + Json + Default + 'static>(
+        &mut self,
+    ) -> Result<Option<M>, Status> {
         let bytes = self.next_bytes().await?;
         self.expanded = None;
         if !self.held.is_empty() && self.buffer.len() <= SHORT_BYTES_MAX {
@@ -142,8 +149,14 @@ impl RequestReader {
     }
 }
 
-fn decode<M: Message + Json + Default>(bytes: Bytes, format: WireFormat) -> Result<M, Status> {
+fn decode<M: Message + Json + Default + 'static>(
+    bytes: Bytes,
+    format: WireFormat,
+) -> Result<M, Status> {
     if format == WireFormat::Grpc {
+        if TypeId::of::<M>() == TypeId::of::<TxnRequest>() && txn_size::is_excessive(&bytes) {
+            return Err(Status::TOO_MANY_OPS);
+        }
         let wrong = |error| format!("grpc: error unmarshalling request: {error}");
         return M::decode(bytes).map_err(|error| Status::new(Code::Internal, wrong(error)));
     }
@@ -191,6 +204,8 @@ fn split_frame(buffer: &mut BytesMut) -> Result<Option<GrpcFrame>, Status> {
 struct JsonObjectEndFinder {
     seen: usize,
     depth: usize,
+    objects: usize,
+    commas: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
@@ -207,6 +222,9 @@ impl JsonObjectEndFinder {
         }
         let is_complete = buffer[self.seen..].iter().any(|byte| self.is_last(*byte));
         check_length(self.seen, JSON_BYTES_MAX)?;
+        if self.objects > JSON_OBJECTS_MAX || self.commas > JSON_VALUES_MAX {
+            return Err(Status::TOO_MANY_OPS);
+        }
         Ok(is_complete.then(|| buffer.split_to(std::mem::take(self).seen).freeze()))
     }
 
@@ -216,7 +234,12 @@ impl JsonObjectEndFinder {
             _ if self.is_escaped => self.is_escaped = false,
             b'"' => self.is_in_string = !self.is_in_string,
             _ if self.is_in_string => self.is_escaped = byte == b'\\',
-            b'{' => self.depth += 1,
+            b'{' => {
+                self.depth += 1;
+                self.objects += 1;
+            }
+            b'[' => self.objects += 1,
+            b',' => self.commas += 1,
             b'}' => self.depth -= 1,
             _ => {}
         }

@@ -25,11 +25,12 @@ use std::time::Duration;
 
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::sizes::{
-    ASKED_BYTES_MAX, LINE_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX,
+    ASKED_BYTES_MAX, LINE_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX, scaled,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::args::{DaemonArgs, defaults_by_memory};
 use crate::control::limits::fair_scheduler::{FairScheduler, InFlightPermit, UserThrottle};
 use crate::control::limits::user_share::{PerUserLimits, PermitPool, UserQuotaPermit};
 use crate::control::user_lookup::UserNameCache;
@@ -61,6 +62,10 @@ const GUARANTEED_BYTES: usize = 8 * 1024;
 /// One connection may use at most `1 / PARTS` of what is still free in the clients' memory budget.
 const PARTS: usize = 4;
 
+/// The least memory for requests, and for unread answers. A connection of an unprivileged user gets
+/// an eighth of it, which must hold the longest line.
+const BUFFER_BYTES_MIN: usize = 9 * LINE_BYTES_MAX;
+
 /// The memory for all watches. One user may take a quarter, which holds about 120,000 watches with
 /// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
@@ -86,6 +91,8 @@ const USERS_KEPT: usize = 256;
 /// The memory and the permits that all clients of this node share.
 #[derive(Debug)]
 pub(crate) struct ClientMemoryBudget {
+    request_bytes_max: usize,
+    unread_bytes_max: usize,
     request_bytes: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
     connections: PermitPool,
@@ -158,24 +165,35 @@ impl ClientMemoryBudget {
     /// A budget with the default of `--user-limit`.
     #[cfg(test)]
     pub(crate) fn new(connections: usize) -> Self {
-        Self::with_user_limit(connections, 4_096)
+        Self::with_limits(connections, 4_096, u64::MAX)
+    }
+
+    pub(crate) fn of_daemon(connections: usize, args: &DaemonArgs) -> Self {
+        Self::with_limits(connections, args.user_limit, defaults_by_memory::memory_bytes())
     }
 
     /// Creates a budget for `connections` connections. One user may have `user_limit` connections,
     /// and as many open requests.
-    pub(crate) fn with_user_limit(connections: usize, user_limit: usize) -> Self {
+    fn with_limits(connections: usize, user_limit: usize, memory_bytes: u64) -> Self {
         let divided = 4 * user_limit;
+        // With fewer than eight of these, an unprivileged user would get less than two.
+        let pool = |count: usize, bytes: usize| {
+            let count = (scaled(count * bytes, memory_bytes) / bytes).max(8);
+            PermitPool::new(Some(count), count)
+        };
         Self {
+            request_bytes_max: scaled(ASKED_BYTES_MAX, memory_bytes).max(BUFFER_BYTES_MIN),
+            unread_bytes_max: scaled(UNREAD_BYTES_MAX, memory_bytes).max(BUFFER_BYTES_MIN),
             request_bytes: Arc::default(),
             unread: Arc::default(),
             connections: PermitPool::new(Some(connections), divided),
             connections_max: connections,
             refused: AtomicUsize::new(0),
             requests: PermitPool::new(None, divided),
-            long_lines: PermitPool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
-            lists: PermitPool::new(Some(LISTS_MAX), LISTS_MAX),
+            long_lines: pool(LONG_LINES_MAX, LINE_BYTES_MAX),
+            lists: pool(LISTS_MAX, LINE_BYTES_MAX),
             watches: PermitPool::new(
-                Some(WATCHES_BYTES_MAX / WATCH_PERMIT_BYTES),
+                Some(scaled(WATCHES_BYTES_MAX, memory_bytes) / WATCH_PERMIT_BYTES),
                 divided * (WATCHES_BYTES_PER_REQUEST / WATCH_PERMIT_BYTES),
             ),
             shares: Mutex::default(),
@@ -254,8 +272,8 @@ impl ClientMemoryBudget {
             own: AtomicUsize::new(0),
         };
         (
-            part(&self.request_bytes, &share.request_bytes, ASKED_BYTES_MAX),
-            part(&self.unread, &share.unread, UNREAD_BYTES_MAX),
+            part(&self.request_bytes, &share.request_bytes, self.request_bytes_max),
+            part(&self.unread, &share.unread, self.unread_bytes_max),
         )
     }
 
@@ -265,13 +283,13 @@ impl ClientMemoryBudget {
     }
 
     pub(crate) fn is_over_unread_limit(&self) -> bool {
-        self.unread_bytes() > UNREAD_BYTES_MAX
+        self.unread_bytes() > self.unread_bytes_max
     }
 
     /// Whether the clients' unread answers take at most 7/8 of their memory limit. The margin keeps
     /// the limit from being exceeded again right after slow clients were disconnected.
     pub(crate) fn is_well_below_unread_limit(&self) -> bool {
-        self.unread_bytes() <= UNREAD_BYTES_MAX / 8 * 7
+        self.unread_bytes() <= self.unread_bytes_max / 8 * 7
     }
 }
 
@@ -408,7 +426,7 @@ mod tests {
 
     #[test]
     fn a_user_has_as_many_open_requests_as_its_limit() {
-        let share = ClientMemoryBudget::with_user_limit(1, 5_000).share(70_001);
+        let share = ClientMemoryBudget::with_limits(1, 5_000, u64::MAX).share(70_001);
         let taken: Vec<_> = std::iter::from_fn(|| share.requests.try_take()).collect();
         assert_eq!(taken.len(), 5_000);
     }

@@ -9,6 +9,7 @@ use common::node::Node;
 use common::step::{Answer, Effects, RequestId};
 use distdb_protocol::ops::admin::Explain;
 use distdb_protocol::ops::reply::Reply;
+use distdb_protocol::shell;
 use tokio::sync::watch;
 
 use crate::driver::Driver;
@@ -115,19 +116,10 @@ fn without_join(mut words: impl Iterator<Item = String>) -> String {
         if word == "--join" || word == "--join-file" {
             words.next();
         } else if !word.starts_with("--join=") && !word.starts_with("--join-file=") {
-            kept.push(quoted(word));
+            kept.push(shell::quoted(&word));
         }
     }
     kept.join(" ")
-}
-
-fn quoted(word: String) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
-    if !word.is_empty() && word.bytes().all(is_plain) {
-        word
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

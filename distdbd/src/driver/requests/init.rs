@@ -71,7 +71,7 @@ impl Driver {
         let foreign =
             formation.proven_foreign.current().into_iter().chain(formation.foreign.current());
         let secret = self.secret_warning().map(|is| fact("secret", is));
-        let other = self.peers.shared().formation.other_data.clone();
+        let other = self.peers.shared().formation.lock().other_data.clone();
         let other =
             other.filter(|_| self.node.cluster().is_none()).map(|is| fact("other data", is));
         foreign.map(move |is| fact("second cluster", is)).chain(secret).chain(other)
@@ -89,15 +89,14 @@ impl Driver {
         Some(Fact { what: "flags".to_owned(), is, ok: false })
     }
 
-    /// Returns a warning if the cluster does not accept the secret in this member's
-    /// `--secret-file`. The node could not join again with that secret.
+    /// Returns a warning if the cluster has removed the secret with which this member has started.
+    /// The node could not join again with that secret.
     fn secret_warning(&self) -> Option<String> {
         let id = self.peers.shared().formation.secret.filter(|_| self.node.is_ready())?.id();
-        let next = match self.node.invitations().get(id) {
-            Some(known) if known.is_withdrawn => "restart this node with the current one",
-            Some(_) => return None,
-            None => "correct the file and restart this node, or run distdbctl secret add",
-        };
-        Some(format!("the cluster does not accept the secret of --secret-file ({id}); {next}"))
+        self.node.invitations().get(id).filter(|known| known.is_withdrawn)?;
+        Some(format!(
+            "the cluster does not accept the secret of --secret-file ({id}); restart this node \
+             with the current one"
+        ))
     }
 }

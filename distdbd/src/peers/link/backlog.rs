@@ -76,6 +76,7 @@ impl MessageLane {
                 ),
             )
             | Message::Causal(Causal::Ack(_))
+            | Message::Notice(_)
             | Message::Probe(_) => Self::Urgent,
             Message::Broadcast(_) => Self::Broadcast,
             Message::Causal(_) => Self::Causal,
@@ -83,6 +84,7 @@ impl MessageLane {
             Message::Raft(
                 RaftMode::Answer { .. }
                 | RaftMode::Join(_)
+                | RaftMode::JoinAsObserver(_)
                 | RaftMode::JoinRefused(..)
                 | RaftMode::LeasePolled { .. }
                 | RaftMode::ConnectedAgents(_)

@@ -227,6 +227,7 @@ impl CommittedLedger {
         if let Payload::Configuration(members) = &entry.payload {
             let urls = self.state.client_urls.clone().into_iter();
             self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
+            self.state.enter_version(members.version(), members.admins());
         }
         let state_hash = self.state.hash();
         let hash = hash(&entry.payload);

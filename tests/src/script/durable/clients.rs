@@ -112,6 +112,9 @@ fn positional(operation: &str) -> Outcome<&'static [&'static str]> {
 }
 
 fn field(name: &str, text: &str) -> Json {
+    if name == "force" {
+        return Json::from(text == "true");
+    }
     let number = text.parse::<i64>().ok().filter(|_| NUMBERS.contains(&name));
     number.map_or_else(|| text.into(), Json::from)
 }

@@ -4,12 +4,13 @@
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Resolver;
 use distdb_protocol::ops::failure::{Applied, DiskFullPeriod, ErrorCode, Failure, disk_full};
-use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::request::{Request, RequestTag};
 use distdb_protocol::ops::served::CausalWrite;
 use distdb_protocol::resolver;
 use distdb_protocol::time::Time;
+use distdb_store::kv::command::Tag;
 use distdb_store::kv::outcome::Outcome;
-use distdb_store::kv::session::{Known, forgotten, too_many_clients};
+use distdb_store::kv::session::{Known, Sessions, forgotten, too_many_clients};
 
 use crate::modes::causal::Causal;
 use crate::modes::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
@@ -78,6 +79,16 @@ impl Causal {
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
         }
         if has_too_many_waiters { Err(too_many()) } else { Ok(None) }
+    }
+
+    /// The clients whose recent writes are remembered.
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// Whether a write with this request id was executed, or may have been.
+    pub(crate) fn has_seen(&self, tag: &RequestTag) -> bool {
+        Tag::of(tag).is_some_and(|tag| !matches!(self.sessions.look_up(tag, 0), Known::New))
     }
 
     /// Looks up the outcome that is stored for the request's id; `None` if the id is new or absent.

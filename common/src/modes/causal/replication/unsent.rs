@@ -104,8 +104,13 @@ impl Causal {
     /// Unlike [`Self::overdue_writes`], this ignores copies on disconnected members. Such a member
     /// could be removed next, and its writes can't be checked while it is disconnected.
     pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
+        self.overdue_clock(now, member).map_or(0, |clock| self.writes_only_at(member, clock))
+    }
+
+    /// Counts the writes in `member`'s `clock` that no other connected member is known to have.
+    pub(crate) fn writes_only_at(&self, member: NodeId, clock: &VectorClock) -> u64 {
         let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
-        self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))
+        self.count_unsent(member, clock, is_up)
     }
 
     fn overdue_clock(&self, now: Time, member: NodeId) -> Option<&VectorClock> {

@@ -83,6 +83,10 @@ impl IncomingTransfer {
         }
     }
 
+    pub(super) fn session(&self) -> u64 {
+        self.session
+    }
+
     pub(super) fn donor(&self) -> NodeId {
         self.donor
     }

@@ -192,6 +192,7 @@ impl Causal {
     fn finish_transfer(&mut self, now: Time, effects: &mut Effects) {
         let transfer = self.transfers.take_incoming().expect("a transfer ends once");
         let donor = transfer.donor();
+        effects.send(donor, Message::SyncRefused { session: transfer.session() });
         let is_dry_run = transfer.is_dry_run();
         let (staged, manual) = transfer.into_parts();
         let merged = staged.expect("the donor has answered").finish();
@@ -248,7 +249,9 @@ impl Causal {
         session: u64,
         effects: &mut Effects,
     ) {
-        if self.transfers.incoming_of(from, session).is_some() {
+        if !self.transfers.unpin(from, session)
+            && self.transfers.incoming_of(from, session).is_some()
+        {
             self.abandon_transfer(effects, "the source node is not ready to send its state");
         }
     }

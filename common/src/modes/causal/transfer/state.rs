@@ -150,6 +150,11 @@ impl Transfers {
         self.pinned.len() < PINNED_SNAPSHOTS_MAX
     }
 
+    /// Drops the snapshot of the transfer `session` to `receiver`. Returns whether there was one.
+    pub(super) fn unpin(&mut self, receiver: NodeId, session: u64) -> bool {
+        self.pinned_for(receiver, session).is_some() && self.pinned.remove(&receiver).is_some()
+    }
+
     pub(super) fn pin(&mut self, receiver: NodeId, snapshot: PinnedSnapshot) {
         self.pinned.insert(receiver, snapshot);
     }

@@ -16,6 +16,7 @@ use distdb_protocol::time::Time;
 use distdb_store::kv::command::{Command, Origin, Proposal};
 use distdb_store::kv::once;
 
+use crate::cluster::limits::{QUOTA_HINT, quota_exceeded};
 use crate::consensus::log::Entry;
 use crate::modes::raft::failures::RETRY_AFTER_MS;
 use crate::modes::raft::renewal_priority::may_overtake;
@@ -26,8 +27,6 @@ use crate::storage::MAINTENANCE_BYTES;
 /// How long the node keeps reporting "over quota" after it has refused a write for the quota. The
 /// report ends sooner if enough space for that write is freed.
 const QUOTA_REFUSAL_WINDOW: Duration = Duration::from_secs(60);
-
-const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
 /// The estimated bytes of one operation's result that carries no value. It is used to reserve quota
 /// for the replies that are stored to answer retried writes.
@@ -110,26 +109,23 @@ impl WriteAdmission {
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
         let is_recent = replica.now().since(self.refused_at) < QUOTA_REFUSAL_WINDOW;
         let refused = if is_recent { self.refused_bytes } else { 0 };
-        let is_over = |quota| replica.quota_used(quota) + refused.min(quota / 4) >= quota;
-        replica.config().keeping.quota_bytes.is_some_and(is_over)
+        let is_over = |quota| replica.quota_used() + refused.min(quota / 4) >= quota;
+        replica.limits.quota_bytes.is_some_and(is_over)
     }
 
     /// Checks that a proposal fits into the quota. A proposal that stores nothing may exceed it.
     fn check_quota(&mut self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
-        let Some(quota) = replica.config().keeping.quota_bytes else { return Ok(()) };
+        let Some(quota) = replica.limits.quota_bytes else { return Ok(()) };
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
-        let taken = replica.quota_used(quota) + replica.raft().unapplied_bytes();
+        let taken = replica.quota_used() + replica.raft().unapplied_bytes();
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
         self.refused_bytes = needed;
         self.refused_at = replica.now();
-        let message = format!(
-            "quota exceeded: {needed} more bytes are needed, and {taken} of {quota} are in use"
-        );
-        let failure = Failure::new(ErrorCode::Quota, message).with_hint(QUOTA_HINT);
-        Err(failure.retry_after_ms(1_000))
+        let detail = format!("{needed} more bytes are needed, and {taken} of {quota} are in use");
+        Err(quota_exceeded(&detail))
     }
 
     /// If the write has an idempotency key (`once`), checks that the quota has space for its reply,

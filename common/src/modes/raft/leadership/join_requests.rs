@@ -17,6 +17,7 @@ use distdb_protocol::invitation::Denial;
 
 use crate::cluster::capacity;
 use crate::cluster::joining::Refusal;
+use crate::config::{Profile, VotingSettings};
 use crate::consensus::configuration::{Change, Configuration};
 use crate::modes::raft::message::Newcomer;
 use crate::modes::raft::replica::Replica;
@@ -62,7 +63,7 @@ impl JoinRequests {
     /// `None` if there is none, or if the request has changed since, for example in its token.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
         let (earlier, refusal) = self.refused.remove(&newcomer.key)?;
-        (earlier == *newcomer).then_some(refusal)
+        (Newcomer { is_observer: newcomer.is_observer, ..earlier } == *newcomer).then_some(refusal)
     }
 
     pub(super) fn on_refused(&mut self, newcomer: Newcomer, refusal: Refusal) {
@@ -117,7 +118,11 @@ pub(super) fn next_step(
         let is_observer = invitation.is_observer;
         capacity::check(members.len())?;
         let next = members.after(&Change::Add { node, name, key, is_observer });
-        return next.map(Some).ok_or_else(|| Refusal::for_now("it was removed from the cluster"));
+        let next = next.ok_or_else(|| Refusal::for_now("it was removed from the cluster"))?;
+        // Unlike an invitation's flag, a profile is replaced when the node's settings change.
+        let voting = VotingSettings { is_observer: newcomer.is_observer, seat_after_ms: None };
+        let profile = Profile { voting, ..Profile::default() };
+        return Ok(Some(next.with_profiles([(node, profile)].into())));
     };
     if holder == replica.config().node || raft.is_connected(holder) {
         return Err(Refusal::for_now(format!("a running member is already named {name}")));

@@ -136,13 +136,13 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
 /// Whether the stored replies take too much of the quota, so that the values in them should be
 /// dropped. The replies to writes with a request id are stored to answer retries.
 fn are_answers_large(replica: &Replica) -> bool {
-    let Some(quota) = replica.config().keeping.quota_bytes else { return false };
+    let Some(quota) = replica.limits.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
     // Whether shrinking the stored replies would relieve a nearly full quota (over 7/8 used). The
     // replies are part of `passing_bytes`. Those bytes are free of charge up to half the quota, so
     // shrinking them helps only above that.
     let holds_up =
-        || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
+        || replica.state().passing_bytes() > quota / 2 && replica.quota_used() > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
 }
 

@@ -181,6 +181,8 @@ fn change_settings(
     let Some(next) = current.after(change) else {
         return Ok(MembershipChangePlan::Answer(settings(current, false)));
     };
+    let admins = replica.admins_at(next.version())?;
+    let next = next.with_admins(admins);
     check_reserves(replica, now, &next)?;
     let answer = settings(&next, true);
     Ok(MembershipChangePlan::Configure(next, answer))

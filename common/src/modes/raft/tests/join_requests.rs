@@ -18,7 +18,14 @@ pub(super) fn invited(cluster: &mut Cluster, node: u8, invite: Invite) -> Newcom
     let ticket = Ticket { invitation: invited.invitation, index: invited.index, is_proven: true };
     let key = PublicKey([node; 32]);
     let address = format!("n{node}:7101");
-    Newcomer { node: NodeId(node.into()), name: name(node.into()), key, address, ticket }
+    Newcomer {
+        node: NodeId(node.into()),
+        name: name(node.into()),
+        key,
+        address,
+        ticket,
+        is_observer: false,
+    }
 }
 
 /// The newcomer asks node 2, and answers at its address if the leader checks that.

@@ -224,7 +224,7 @@ impl BackupFixture {
     pub(super) fn kill_follower(&mut self) {
         self.follower = None;
         self.connection = BackupFollowerConnection::default();
-        self.node.journal.keep_after(None);
+        self.node.journal.keep_after(None, u64::MAX);
         self.directory.fuse.set(None);
     }
 
@@ -277,7 +277,7 @@ impl BackupFixture {
         match source.check(&options).map_err(|failure| failure.code) {
             Err(ErrorCode::Compacted) => return Answer::Compacted,
             Err(_) => return Answer::Behind,
-            Ok(()) => self.node.journal.keep_after(Some(source.contents.state.revision)),
+            Ok(()) => self.node.journal.keep_after(Some(source.contents.state.revision), u64::MAX),
         }
         let then = last.as_ref().map(|(then, _)| then);
         source.write(&options, then, &mut self.connection.unsent).unwrap();
@@ -308,6 +308,7 @@ impl BackupFixture {
             state: state.clone(),
             causal: causal.clone(),
             broadcast: broadcast.clone(),
+            voters: None,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use distdb_protocol::access::Scope;
 use distdb_protocol::access::{Actor, ROLE};
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::agents::AgentInvite;
@@ -66,7 +67,7 @@ impl State {
     pub fn hold_services_of_agents(&mut self) -> usize {
         let hold_ms = millis(SERVICE_HOLD);
         let is_held = |lease: &Lease| {
-            lease.has_key_below(SERVICES)
+            lease.has_key_in(Scope { who: "", prefix: SERVICES, key: None })
                 && lease.locks.is_empty()
                 && lease.remaining_ms(self.log_ms) < hold_ms
         };

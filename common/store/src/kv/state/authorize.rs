@@ -3,7 +3,7 @@
 //!
 //! The check runs on the state that the request acts on. For a write, that is when it is applied;
 //! for a read, after its read index; for the renewal of an unlogged lease, at its position in the
-//! log; and for a watch, at its start.
+//! log; and for a watch, at its start and after each change of users or roles.
 
 use std::ops::Bound;
 

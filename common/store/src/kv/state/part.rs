@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use distdb_protocol::access::AccessRule;
+use distdb_protocol::access::{AccessRule, Coverage, Right, Rules};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::invitation::Invitation;
 use distdb_protocol::key::Key;
@@ -46,7 +46,7 @@ pub enum Part {
     /// member consents by confirming that it stores none of the affected keys.
     ModeChange(ModeChange),
     Invitation(Invitation),
-    Access(AccessRule),
+    Access(StoredRule),
     /// The time of the last backup.
     BackedUp(u64),
     /// The client URLs of a member.
@@ -55,6 +55,32 @@ pub enum Part {
     Agent(agents::Row),
     /// A user or a role of etcd's clients.
     Account(accounts::Row),
+    /// An access rule for a key and the folder below it. From cluster version 6.
+    FolderAccess(StoredRule),
+}
+
+/// An access rule, as snapshots and backups store it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StoredRule {
+    who: String,
+    rights: Vec<Right>,
+    prefix: String,
+}
+
+impl StoredRule {
+    fn load(self, is_folder: bool, rules: &mut Arc<Rules>) -> bool {
+        for right in self.rights {
+            Arc::make_mut(rules).insert(&self.who, right, &self.prefix, is_folder);
+        }
+        true
+    }
+}
+
+impl From<AccessRule> for Part {
+    fn from(AccessRule { who, rights, prefix, covers }: AccessRule) -> Self {
+        let rule = StoredRule { who, rights, prefix };
+        if covers == Some(Coverage::Folder) { Self::FolderAccess(rule) } else { Self::Access(rule) }
+    }
 }
 
 /// Rebuilds a [`State`] from the items of a snapshot.
@@ -96,7 +122,7 @@ impl State {
             .chain(self.sessions.rows().map(Part::Session))
             .chain(self.modes.change().cloned().map(Part::ModeChange))
             .chain(self.invitations.iter().cloned().map(Part::Invitation))
-            .chain(self.rules.rows().map(Part::Access))
+            .chain(self.rules.rows().map(Part::from))
             .chain(self.backup_ms.map(Part::BackedUp))
             .chain(self.client_urls.iter().map(|(id, urls)| Part::ClientUrls(*id, urls.clone())))
             .chain(self.agents.rows().map(Part::Agent))
@@ -111,7 +137,7 @@ impl State {
             .chain(self.leases.rows().map(Part::Lease))
             .chain(self.locks.rows().map(Part::Lock))
             .chain(self.once.rows().map(|(id, done)| Part::Once(id, done)))
-            .chain(self.rules.rows().map(Part::Access))
+            .chain(self.rules.rows().map(Part::from))
             .chain(self.accounts.rows().map(Part::Account))
     }
 }
@@ -147,10 +173,8 @@ impl Assembly {
             Part::Session(row) => state.sessions.load(row),
             Part::ModeChange(change) => self.mode_change.replace(change).is_none(),
             Part::Invitation(invitation) => state.invitations.merge(invitation),
-            Part::Access(rule) => {
-                Arc::make_mut(&mut state.rules).allow(&rule.who, &rule.rights, &rule.prefix);
-                true
-            }
+            Part::Access(rule) => rule.load(false, &mut state.rules),
+            Part::FolderAccess(rule) => rule.load(true, &mut state.rules),
             Part::Lock(row) => {
                 let has_lease = match &row {
                     lock::Row::Claim(name, token, claim) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use distdb_protocol::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
+use distdb_protocol::access::{Actor, RULES_MAX, Right, Rules, STRICT_VERSION, WHO_BYTES_MAX};
 use distdb_protocol::identity::{InvitationId, LeaseId};
 use distdb_protocol::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use distdb_protocol::ops::access::{Allow, Disallow};
@@ -85,6 +85,33 @@ impl State {
         Ok(Outcome::UrlsSet(before.unwrap_or_default() != update.urls))
     }
 
+    /// Applies a configuration entry with the cluster version `version`.
+    ///
+    /// A new cluster gets a rule for the DNS server. If an existing one reaches the version at
+    /// which rules always apply, and has none for users, `admins` keep their access.
+    pub fn enter_version(&mut self, version: u32, admins: &[String]) {
+        let before = self.agents.cluster_version();
+        self.set_cluster_version(version);
+        if before >= STRICT_VERSION || version < STRICT_VERSION {
+            return;
+        }
+        if before == 0 {
+            Arc::make_mut(&mut self.rules).allow("distdb-dns", &[Right::Read], "services/");
+        } else {
+            self.keep_open_to(admins);
+        }
+    }
+
+    /// Grants `admin` to `admins`, unless a rule names a local user or group. Without such a rule,
+    /// they were administrators before the rules always applied.
+    pub fn keep_open_to(&mut self, admins: &[String]) {
+        if !self.rules.has_local() {
+            for who in admins {
+                Arc::make_mut(&mut self.rules).allow(who, &[Right::Admin], "");
+            }
+        }
+    }
+
     pub(super) fn allow(&mut self, allow: &Allow) -> Result<Outcome, Refused> {
         let mut rules = Rules::clone(&self.rules);
         rules.allow(&allow.who, &allow.rights, &allow.prefix);
@@ -102,14 +129,15 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // Adding the first access rule locks out other local users. Removing the last rule makes
-        // them all administrators. So the operator must confirm both.
+        // At cluster version 5, adding the first access rule locks out other local users. Removing
+        // the last rule makes them all administrators. So the operator must confirm both.
         //
         // The operator need not confirm a rule for an agent's role. The node that receives such a
         // request sets the confirmation flag itself. The exemption can't be made here: log entries
         // from earlier releases, which know no roles, would replay with different outcomes.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
+        let is_confirmed = is_confirmed || rules.is_strict;
         match (is_first, is_last) {
             (true, _) if !is_confirmed => return Err(Refused::Trust(Distrust::FirstRule)),
             (_, true) if !is_confirmed => return Err(Refused::Trust(Distrust::LastRule)),

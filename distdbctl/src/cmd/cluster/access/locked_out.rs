@@ -113,7 +113,10 @@ fn connected_users(client: &mut CliNodeClient) -> Vec<(String, ConnectedUser)> {
     users
 }
 
-fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: Request) -> Option<R> {
+pub(super) fn look_up<R: DeserializeOwned>(
+    client: &mut CliNodeClient,
+    request: Request,
+) -> Option<R> {
     // With `--host`, the request's time includes an SSH login, which can be slow. So use the
     // command's full timeout rather than `LOOK_UP_TIME_MAX`.
     let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };

@@ -9,6 +9,10 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::{MemberStatus, Members, PeerState};
 use distdb_protocol::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::status::Status;
+
+use crate::cmd::cluster::secret;
 use crate::support::changed_field::AnswerWithChanged;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
@@ -22,10 +26,23 @@ use crate::term::output::CliOutputStreams;
 /// key takes about two heartbeat intervals.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) fn invite(request: Request) -> PreparedRequest {
-    PreparedRequest::new(request, |reply: Invited| {
+pub(crate) fn invite(request: Request) -> Result<PreparedRequest, CliError> {
+    secret::make_stdout_private()?;
+    Ok(PreparedRequest::new(request, |reply: Invited| {
         CommandOutput::new(TextOutput::plain(&reply.token), reply)
-    })
+    }))
+}
+
+/// Fails in a cluster without a log, whose members can't agree on how often a token was used.
+pub(super) fn check_counts_uses(client: &mut CliNodeClient) -> Result<(), CliError> {
+    let status: Status = client.call(&Request::Status)?;
+    if status.raft.is_some() || status.cluster.is_none() {
+        return Ok(());
+    }
+    let message = "--uses has no effect in a cluster that was created in broadcast mode: a token \
+                   admits any number of nodes";
+    let hint = "omit --uses, give a short --ttl, and run distdbctl member withdraw after the join";
+    Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into())
 }
 
 pub(crate) fn invitations() -> PreparedRequest {

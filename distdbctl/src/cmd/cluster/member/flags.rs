@@ -8,7 +8,7 @@ use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::placement::read_zone;
 
 use crate::support::changed_field::IfExistsFlag;
-use crate::term::arguments::duration;
+use crate::term::arguments::{duration, duration_or_zero};
 
 /// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
@@ -22,9 +22,9 @@ pub(crate) enum MemberCommand {
         /// Only for a node of this name; needed to replace a member that has lost its disk
         #[arg(long)]
         name: Option<NodeName>,
-        /// How many nodes may join with it
-        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-        uses: u32,
+        /// How many nodes may join with it; default: 1
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        uses: Option<u32>,
         /// How long it is valid
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
         ttl: Duration,
@@ -73,11 +73,11 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         seats: Option<u8>,
     },
-    /// Remove the non-voters that are down, and print their names
+    /// Remove the non-voters that have long been down, and print their names
     Prune {
         /// Only those that have been down for this long
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
-        down_for: Option<Duration>,
+        #[arg(long, value_name = "DURATION", default_value = "72h", value_parser = duration_or_zero)]
+        down_for: Duration,
         /// Only print their names
         #[arg(long)]
         dry_run: bool,
@@ -130,7 +130,7 @@ pub(crate) struct MemberChangeArgs {
 pub(crate) struct MemberRemoveArgs {
     #[command(flatten)]
     pub(crate) change: MemberChangeArgs,
-    /// Remove a connected member even if it has unsent causal writes, and discard them
+    /// Remove a member even if it may have unsent causal writes, and discard them
     #[arg(long)]
     pub(crate) force: bool,
 }

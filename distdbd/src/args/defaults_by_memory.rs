@@ -1,4 +1,6 @@
-//! The memory that the daemon may use, and the default size of history, which depends on it.
+//! The memory that the daemon may use, and the defaults that depend on it.
+
+use common::cluster::limits::HISTORY_PARTS;
 
 use crate::process::memory;
 
@@ -9,8 +11,11 @@ const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
 /// paginated list may take.
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
+/// The upper limit of the default for `--quota`.
+pub(crate) const QUOTA_BYTES_MAX: u64 = 2 << 30;
+
 pub(crate) fn history_bytes() -> u64 {
-    (memory_bytes() / 8).min(HISTORY_BYTES_MAX)
+    (memory_bytes() / HISTORY_PARTS).min(HISTORY_BYTES_MAX)
 }
 
 pub(crate) fn memory_bytes() -> u64 {

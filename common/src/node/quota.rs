@@ -1,0 +1,265 @@
+//! Applies the cluster's limits ([`crate::cluster::limits`]) to the writes of all modes, to joining
+//! nodes, and to `upgrade finalize`.
+
+use distdb_protocol::access::STRICT_VERSION;
+use distdb_protocol::identity::NodeId;
+use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_store::kv::command::Tag;
+use distdb_store::kv::revision_jump::may_follow_restore;
+use distdb_store::kv::session::too_many_clients;
+
+use super::Node;
+use crate::cluster::hello::Hello;
+use crate::cluster::joining::Refusal;
+use crate::cluster::limits::{Announced, Limits, MemberLimits, mebibytes, quota_exceeded};
+use crate::config::{Config, StorageLimits};
+use crate::consensus::Raft;
+use crate::modes::causal::Causal;
+
+/// The approximate memory that a key in causal or broadcast mode takes beside its bytes.
+const KEY_BYTES: u64 = 256;
+
+const FLAGS_HINT: &str = "give the smallest member more memory, delete keys, run \
+                          distdbctl compact, or set distdbd's --quota and --history-size";
+
+#[derive(Debug)]
+pub(super) struct Quota {
+    members: MemberLimits,
+    /// Rises whenever the limits in `members` change.
+    changes: u64,
+    limits: Limits,
+    /// What `limits` was chosen for: `changes`, the number of members, the leader and the version.
+    chosen_for: Option<(u64, usize, Option<NodeId>, u32)>,
+    /// The smallest size of the data since this node last reached a majority.
+    base_bytes: u64,
+    /// Whether the history is not cut for its size. That holds from when its default limit falls,
+    /// or the node starts, until it fits: a member that returns smaller must not delete it.
+    keeps_history: bool,
+}
+
+impl Quota {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            members: MemberLimits::default(),
+            changes: 0,
+            limits: Limits::of_leader(StorageLimits::from(config)),
+            chosen_for: None,
+            base_bytes: u64::MAX,
+            keeps_history: false,
+        }
+    }
+}
+
+impl Node {
+    /// The limits of the other members, and a number that rises when they change. The daemon stores
+    /// them for [`Self::recall_limits`].
+    pub fn member_limits(&self) -> (u64, &MemberLimits) {
+        (self.quota.changes, &self.quota.members)
+    }
+
+    /// Starts from the limits of the other members that an earlier run has stored.
+    pub fn recall_limits(&mut self, members: MemberLimits) {
+        self.quota.members = members;
+        self.quota.chosen_for = None;
+        self.update_limits();
+    }
+
+    pub(super) fn hear_limits_in(&mut self, hello: &Hello) {
+        let Some(limits) = hello.limits else { return };
+        let heard = Announced { node: hello.node, epoch: hello.epoch, limits };
+        self.hear_limits(MemberLimits([(hello.name.clone(), heard)].into()));
+    }
+
+    pub(super) fn hear_limits(&mut self, heard: MemberLimits) {
+        let Quota { members, changes, .. } = &mut self.quota;
+        let is_member = |node| self.membership.member(node).is_some();
+        for (name, heard) in heard.0 {
+            if is_member(heard.node) && heard.node != self.config.node {
+                *changes += u64::from(members.record(name, heard));
+            }
+        }
+        members.forget_excess(is_member);
+    }
+
+    /// The limits of the members that are down, which a peer may have never heard.
+    pub(super) fn limits_of_absent(&self) -> MemberLimits {
+        let is_absent = |node| self.membership.member(node).is_some() && !self.is_connected(node);
+        let absent = self.quota.members.0.iter().filter(|(_, known)| is_absent(known.node));
+        MemberLimits(absent.map(|(name, known)| (name.clone(), *known)).collect())
+    }
+
+    /// Chooses the limits again if that is due, and passes them to raft mode.
+    pub(super) fn update_limits(&mut self) {
+        let version = self.cluster_version();
+        let (reached, all) = self.side();
+        let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader), version));
+        if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
+            let next = self.choose_limits(version, None);
+            let old = std::mem::replace(&mut self.quota.limits, next);
+            self.quota.keeps_history |=
+                !old.is_history_default || next.history_bytes_max(0) < old.history_bytes_max(0);
+        }
+        let (limits, history) = (self.quota.limits, self.history_bytes());
+        let used = self.used_bytes(&limits, version);
+        self.quota.keeps_history = self.quota.keeps_history
+            && limits.is_history_default
+            && (limits.would_cut(used, history) || !self.has_caught_up());
+        let has_majority = 2 * reached > all;
+        self.quota.base_bytes = if has_majority { used } else { used.min(self.quota.base_bytes) };
+        let other_bytes = self.bytes_of_other_modes(&limits, version);
+        let (limits, excess) =
+            if self.quota.keeps_history { limits.keeping(history) } else { (limits, 0) };
+        if let Some(raft_mode) = &mut self.raft_mode {
+            raft_mode.set_limits(limits, other_bytes + excess);
+        }
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.readiness().is_ok())
+    }
+
+    fn history_bytes(&self) -> u64 {
+        self.raft_mode.as_ref().map_or(0, |raft_mode| raft_mode.state().history.bytes())
+    }
+
+    /// Says so if the cluster keeps a history that is too large for its smallest member.
+    pub(crate) fn history_excess(&self) -> Option<String> {
+        (self.quota.keeps_history && self.has_caught_up()).then(|| {
+            let own = (&self.config.name, self.config.policy.memory_bytes);
+            let known = self.quota.members.0.iter();
+            let known = known.filter(|(_, known)| self.membership.member(known.node).is_some());
+            let sizes = known.map(|(name, known)| (name, known.limits.memory_bytes)).chain([own]);
+            let (smallest, _) = sizes.min_by_key(|(_, bytes)| *bytes).unwrap_or(own);
+            let history = mebibytes(self.history_bytes());
+            format!("the history takes {history}, which is too much for {smallest}; {FLAGS_HINT}")
+        })
+    }
+
+    /// How many members this node reaches, itself included, and how many there are.
+    fn side(&self) -> (usize, usize) {
+        (self.membership.peers().len() + 1, self.membership.members().len().max(1))
+    }
+
+    fn choose_limits(&self, version: u32, joining: Option<StorageLimits>) -> Limits {
+        let own = StorageLimits::from(&self.config);
+        let known = || self.quota.members.0.values();
+        let leader = self.raft().and_then(Raft::leader);
+        let leader = known().find(|known| Some(known.node) == leader).map_or(own, |of| of.limits);
+        if version < STRICT_VERSION {
+            return Limits::of_leader(leader);
+        }
+        let members = known().filter(|known| self.membership.member(known.node).is_some());
+        let members: Vec<_> =
+            members.map(|known| known.limits).chain(joining).chain([own]).collect();
+        Limits::of_members(leader, &members)
+    }
+
+    fn used_bytes(&self, limits: &Limits, version: u32) -> u64 {
+        let raft = self.raft_mode.as_ref().map_or(0, |raft_mode| limits.used_by(raft_mode.state()));
+        raft + self.bytes_of_other_modes(limits, version)
+    }
+
+    /// The size of the keys in causal and broadcast mode, as far as it counts at `version`.
+    ///
+    /// Tombstones stay while a member is down, and no client can delete them. So they are free up to
+    /// half the quota.
+    fn bytes_of_other_modes(&self, limits: &Limits, version: u32) -> u64 {
+        if version < STRICT_VERSION {
+            return 0;
+        }
+        let causal = self.causal.as_ref().map(Causal::store);
+        let causal = causal.map_or(0, |store| store.saved_bytes() + store.keys() * KEY_BYTES);
+        let store = self.broadcast.store();
+        let free = limits.quota_bytes.unwrap_or(0) / 2;
+        let tombstones = (store.tombstones() * KEY_BYTES).saturating_sub(free);
+        causal + store.bytes() + store.keys() * KEY_BYTES + tombstones
+    }
+
+    /// Refuses a new client's write that adds data, if the recent clients have used up their part of
+    /// the memory.
+    pub(super) fn check_clients(&self, call: &Call, mode: Mode) -> Result<(), Failure> {
+        let sessions = match mode {
+            Mode::Raft => self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().sessions),
+            Mode::Causal => self.causal.as_ref().map(Causal::sessions),
+            Mode::Broadcast => None,
+        };
+        let bytes_max = self.quota.limits.clients_bytes_max();
+        let is_refused = sessions.zip(call.tag.as_ref()).is_some_and(|(sessions, tag)| {
+            sessions.bytes() >= bytes_max
+                && Tag::of(tag).is_some_and(|tag| !sessions.admits_within(tag.client, bytes_max))
+        });
+        if is_refused && call.request.stores() { Err(too_many_clients()) } else { Ok(()) }
+    }
+
+    /// Refuses a write in causal or broadcast mode that adds data to a full quota. A retry passes,
+    /// because it may have been executed.
+    pub(super) fn check_quota(&self, call: &Call, mode: Mode) -> Result<(), Failure> {
+        let Some(detail) = self.quota_shortage() else { return Ok(()) };
+        let causal = self.causal.as_ref().filter(|_| mode == Mode::Causal);
+        let is_retry =
+            causal.zip(call.tag.as_ref()).is_some_and(|(causal, tag)| causal.has_seen(tag));
+        if call.request.stores() && !is_retry { Err(quota_exceeded(&detail)) } else { Ok(()) }
+    }
+
+    /// Says why this node refuses writes in causal and broadcast mode, if it does.
+    pub(crate) fn quota_shortage(&self) -> Option<String> {
+        let version = self.cluster_version();
+        let Quota { limits, base_bytes, .. } = &self.quota;
+        let used = self.used_bytes(limits, version);
+        let (reached, all) = self.side();
+        let quota = limits.quota_of_side(used.min(*base_bytes), reached, all)?;
+        (version >= STRICT_VERSION && used >= quota).then(|| {
+            if Some(quota) == limits.quota_bytes {
+                format!("{used} of {quota} bytes are in use")
+            } else {
+                format!("{used} bytes are in use, the most for {reached} of {all} members alone")
+            }
+        })
+    }
+
+    /// Refuses a new member that would stop writes or cut the history. A replacement is no new
+    /// member, nor is a node that fills a seat of a restored cluster.
+    pub(super) fn check_size_of(&self, joining: &Hello) -> Result<(), Refusal> {
+        let name = &joining.name;
+        let version = self.cluster_version();
+        let next = self.choose_limits(version, joining.limits);
+        let is_replacement = self.quota.members.0.contains_key(name)
+            || self.membership.members().named(name).is_some()
+            || self.raft_mode.as_ref().is_some_and(|raft_mode| {
+                let seats = raft_mode.raft().configuration().seats();
+                may_follow_restore(raft_mode.state().revision) && self.side().1 < seats
+            });
+        if is_replacement || next == self.choose_limits(version, None) {
+            return Ok(());
+        }
+        if self.raft_mode.as_ref().is_some_and(|raft_mode| !raft_mode.knows_modes()) {
+            return Err(Refusal::for_now("the contacted node has yet to receive the data"));
+        }
+        self.check_limits(&next, version).map_err(|harm| {
+            let reason = format!("{name} is too small, and would {harm}; {FLAGS_HINT}");
+            Refusal { reason, is_final: true }
+        })
+    }
+
+    /// Refuses the raise to version 6 if its limits would stop writes or cut the history.
+    pub(super) fn check_size_for_raise(&self, request: &Request) -> Result<(), Failure> {
+        if !matches!(request, Request::UpgradeFinalize) || self.cluster_version() >= STRICT_VERSION
+        {
+            return Ok(());
+        }
+        let next = self.choose_limits(STRICT_VERSION, None);
+        self.check_limits(&next, STRICT_VERSION).map_err(|harm| {
+            let message = format!("the limits of version {STRICT_VERSION} would {harm}");
+            Failure::new(ErrorCode::ConditionFailed, message).with_hint(FLAGS_HINT)
+        })
+    }
+
+    fn check_limits(&self, next: &Limits, next_version: u32) -> Result<(), String> {
+        let version = self.cluster_version();
+        let limits = self.choose_limits(version, None);
+        let used = (self.used_bytes(&limits, version), self.used_bytes(next, next_version));
+        limits.check_change(next, used, self.history_bytes())
+    }
+}

@@ -1,0 +1,228 @@
+#!/usr/bin/env bats
+# The default limits follow the smallest member's memory, in every mode.
+
+load common
+load machine
+load version_5
+
+mode=raft
+
+prepare() {
+    can_mount
+    export DISTDB_NODE=node1
+}
+
+# on_machine MEBIBYTES COMMAND...: the daemons that COMMAND starts see this much memory.
+on_machine() {
+    in_groups '0::/unit'
+    limit unit/memory.max $(($1 << 20))
+    "${@:2}"
+    bin=$real
+}
+
+join() {
+    start_node "$1" --join "$(invite node1)" "${@:2}"
+    wait_for "$1" synced
+}
+
+has_quota() {
+    [ "$(of "$1" status raft.quota_bytes)" = $(($2 << 20)) ]
+}
+
+# store PREFIX COUNT [FLAG...]: puts values of almost 1 MiB, and fails at the first refusal.
+store() {
+    [ -e value ] || head -c 1000000 /dev/zero | tr '\0' v >value
+    for ((number = 0; number < $2; number++)); do
+        ctl put "$1$number" "${@:3}" <value >/dev/null || return
+    done
+}
+
+@test "the smallest member sets the quota, whoever leads, and also while it is down" {
+    start_cluster 2
+    on_machine 64 join small
+    for name in node1 node2 small; do eventually has_quota $name 16; done
+    eventually ctl member transfer small
+    eventually ctl member transfer node2
+    for name in node1 node2 small; do has_quota $name 16; done
+    for name in small node1 node2; do kill_node $name; done
+    start_node node1
+    start_node node2
+    eventually ctl ready
+    has_quota node1 16
+    join node3
+    eventually has_quota node3 16
+    eventually ctl member remove small
+    for name in node1 node2 node3; do eventually eval "! has_quota $name 16"; done
+}
+
+@test "one quota covers all modes, and deletes and renewals go on at it" {
+    start_single
+    on_machine 64 join small
+    ctl mode set c/ causal
+    ctl mode set b/ broadcast
+    lease=$(ctl lease grant 1m)
+    store r/ 5
+    store c/ 5
+    refute store b/ 8 2>refusal
+    grep 'quota exceeded' refusal
+    for key in r/x c/x b/x; do eventually eval "ctl put $key v 2>&1 | grep 'quota exceeded'"; done
+    eventually eval '! ctl --node small health'
+    ctl lease keep-alive "$lease" --once
+    for key in r/0 c/0 b/0; do ctl delete $key; done
+    for key in r/x c/x b/x; do eventually ctl put $key v; done
+    eventually ctl --node small health
+}
+
+@test "a cluster without a log has the quota too" {
+    mode=broadcast
+    start_single
+    on_machine 64 join small
+    refute store k/ 20 2>refusal
+    grep 'quota exceeded' refusal
+    expect 7 ctl health
+    [[ $output$stderr == *'quota is used up'* ]]
+    ctl delete k/0
+    ctl put k/0 v
+}
+
+@test "a node without a majority takes only its part of the memory" {
+    mode=causal
+    start_cluster 2
+    on_machine 96 join small
+    eventually has_quota node1 24
+    kill_node small
+    kill_node node2
+    refute store k/ 20 2>refusal
+    grep '1 of 3 members alone' refusal
+    start_node node2
+    eventually store l/ 2
+}
+
+@test "a new member is refused if it would stop writes or cut the history, unless flags say so" {
+    start_single
+    store k/ 18
+    on_machine 64 spawn_node small --join "$(invite node1)"
+    reap small || true
+    grep 'would stop writes.*--quota and --history-size' small.log
+    ctl delete --prefix k/
+    on_machine 64 spawn_node small --join "$(invite node1)"
+    reap small || true
+    grep 'would cut the history' small.log
+    [ "$(of node1 status raft.floor)" -lt 2 ]
+    on_machine 64 join small --history-size 100M
+    has_quota node1 16
+    [ "$(of node1 status raft.floor)" -lt 2 ]
+}
+
+@test "a restart or a replacement on a small machine succeeds, and health fails" {
+    start_cluster 3
+    store k/ 18
+    kill_node node3
+    on_machine 64 start_node node3
+    wait_for node3 synced
+    eventually eval 'ctl health 2>&1 | grep "quota.*used up"'
+    kill_node node3
+    eventually ctl member remove node3
+    eventually ctl put k v
+    rm -r data-node3
+    on_machine 64 join node3
+    eventually eval 'ctl health 2>&1 | grep "quota.*used up"'
+}
+
+@test "a member that returns smaller deletes no history, also as the leader, and health fails" {
+    start_cluster 3
+    for _ in {1..10}; do store k/ 2; done
+    kill_node node3
+    on_machine 64 start_node node3
+    eventually has_quota node1 16
+    eventually ctl member transfer node3
+    eventually eval 'ctl health 2>&1 | grep "history.*too much for node3.*compact"'
+    [ "$(of node3 status raft.floor)" -lt 2 ]
+    ctl compact "$(ctl put k v -v)"
+    eventually ctl health
+    for _ in {1..10}; do store k/ 2; done
+    eventually eval '[ "$(of node1 status raft.history_bytes)" -lt 9000000 ]'
+    eventually ctl health
+}
+
+@test "a restored cluster does not refuse a small member" {
+    start_single
+    store k/ 18
+    ctl backup saved
+    kill_node node1
+    rm -r data-node1
+    start_node node1 --restore saved
+    wait_for node1 leader
+    on_machine 64 join small
+    eventually eval 'ctl health 2>&1 | grep "quota.*used up"'
+}
+
+@test "deleting broadcast keys frees the quota while a member is down" {
+    mode=broadcast
+    start_single
+    on_machine 16 join small
+    kill_node small
+    refute fill node1 20000 2>/dev/null
+    ctl put one more 2>&1 | grep 'quota exceeded'
+    ctl delete --prefix key
+    store k/ 1
+}
+
+@test "short-lived clients can't fill the memory with their sessions" {
+    on_machine 16 start_single
+    ctl mode set causal/ causal
+    for key in raft/k causal/k; do
+        seq 6000 | jq -c --arg key $key \
+            '{op: "put", key: $key, value: "v", request: {client: "\(. + 1e9)0000000000000000000000", seq: 1}}' >requests
+        socat -t 20 - "UNIX-CONNECT:$(socket node1)" <requests >answers
+        grep -q 'too many clients' answers
+        ctl delete $key
+    done
+}
+
+@test "version 5 keeps its limits, and is not raised if that would stop writes" {
+    on_machine 64 start_at_version_5
+    ctl mode set c/ causal
+    store c/ 18
+    expect 3 ctl upgrade finalize
+    [[ $stderr == *'would stop writes'*'--quota and --history-size'* ]]
+    kill_node node1
+    on_machine 64 start_node node1 --quota 40M
+    eventually ctl ready
+    ctl upgrade finalize
+    store c/ 1
+}
+
+# Makes $group, a control group below the test's own, with a real limit of $1 MiB.
+limit_really() {
+    local own file=memory.limit_in_bytes
+    own=/sys/fs/cgroup/memory$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)
+    [ -e "$own/$file" ] || own=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup) file=memory.max
+    group=$own/distdb-test-$$
+    mkdir "$group" 2>/dev/null || skip 'no control group can be made'
+    [ -e "$group/$file" ] || skip 'the control group has no limit for memory'
+    echo $(($1 << 20)) >"$group/$file"
+    sandboxed "echo \$\$ >'$group/cgroup.procs'"
+}
+
+teardown() {
+    stop_nodes
+    [ ! -d "${group:-}" ] || rmdir "$group"
+}
+
+@test "a member in a control group with a real limit outlives a flood in each mode" {
+    start_cluster 2
+    limit_really 256
+    join small
+    bin=$real
+    ctl mode set causal/ causal
+    ctl mode set broadcast/ broadcast
+    for prefix in raft/ causal/ broadcast/; do
+        refute store $prefix 300 2>refusal
+        grep 'quota exceeded' refusal
+        eventually holds small ${prefix}50 "$(<value)"
+        ctl delete --prefix $prefix
+    done
+    wait_for small synced
+    eventually ctl health
+}
