@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::cluster::hello::{Hello, PROTOCOL, Purpose};
+use common::cluster::hello::{Hello, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
 use common::modes::raft;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use common::cluster::membership;
 use common::config::{Config, Keeping};
-use common::modes::{broadcast, causal, raft};
+use common::modes::raft;
 use common::node::{Found, Identity, Node, Snapshot};
 use common::step::{Effects, Input, Protocol};
 use common::storage::Owner;

@@ -10,12 +10,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::cluster::membership;
 use common::config::{Config, Keeping};
 use common::consensus;
 use common::consensus::log::{Entry, Payload};
 use common::consensus::record::Tail;
+use common::modes::causal;
 use common::modes::causal::record::Step;
-use common::modes::{broadcast, causal};
 use common::node::files::Storage;
 use common::node::{Found, Identity, Node, Record};
 use common::storage::{Disk, Save, StorageError};
