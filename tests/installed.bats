@@ -22,6 +22,7 @@ prepare() {
     readme_example 'Run a cluster' 2 >create
     refute grep apt start
     form_cluster unpacked/bin
+    allow_gateway web1
     inside 'systemctl enable --now distdb-{etcd,dns,backup}@web1'
     eventually put_through_gateway kept
     pid=$(pid_of distdbd@web1)

@@ -58,6 +58,12 @@ pid_of() {
 }
 
 # Stores a value under the key k. The container has no curl of its own.
+# allow_gateway NODE: lets that node's gateway serve all local users, from its next start.
+allow_gateway() {
+    inside "distdbctl --node $1 access allow distdb-etcd admin
+        echo DISTDB_ETCD_INSECURE=true >/etc/distdb/$1.etcd.env"
+}
+
 put_through_gateway() {
     nsenter --net --target "$init" curl --silent --fail --noproxy '*' http://127.0.0.1:2379/v3/kv/put \
         --data "{\"key\": \"aw==\", \"value\": \"$(printf %s "$1" | base64)\"}"

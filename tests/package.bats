@@ -59,7 +59,7 @@ END
     for file in /etc/secret /run/secret; do
         inside "distdbctl secret >$file; chmod 644 $file; echo DISTDB_SECRET_FILE=$file >>/etc/distdb/node1.env"
         refute inside 'systemctl start distdbd@node1'
-        eventually inside "journalctl -u distdbd@node1 | grep 'chmod.* $file'"
+        eventually inside "journalctl -u distdbd@node1 | grep 'all users can read --secret-file $file'"
     done
     inside 'chgrp distdb /run/secret; chmod o-r /run/secret; systemctl start distdbd@node1'
 }
@@ -70,7 +70,7 @@ END
     eventually inside 'journalctl -u distdb-etcd@node1 | grep -e --insecure'
     refute put_through_gateway closed
     inside 'echo DISTDB_ETCD_INSECURE=true >/etc/distdb/node1.etcd.env; systemctl restart distdb-etcd@node1'
-    eventually inside 'ss -Hltn | grep :2379'
+    eventually inside 'journalctl -u distdb-etcd@node1 | grep "access allow distdb-etcd"'
     refute put_through_gateway denied
     inside 'distdbctl access allow distdb-etcd admin'
     eventually put_through_gateway before
@@ -117,9 +117,8 @@ END
 
 @test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
     one_member
-    inside 'distdbctl access allow distdb-etcd admin
-        echo DISTDB_ETCD_INSECURE=true >/etc/distdb/node1.etcd.env
-        systemctl start distdb-etcd@node1
+    allow_gateway node1
+    inside 'systemctl start distdb-etcd@node1
         mount --bind /run/distdb/node1 /mnt
         systemctl stop distdbd@node1
         systemctl restart distdb-etcd@node1'
@@ -216,6 +215,7 @@ done
 END
     one_member
     ctl put services/web/a 192.0.2.1:80
+    allow_gateway node1
     inside 'systemctl start distdb-{etcd,dns,backup}@node1'
     eventually put_through_gateway filtered
     eventually resolves
