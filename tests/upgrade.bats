@@ -56,5 +56,5 @@ write() {
     kill -TERM "${pids[node3]}"
     reap node3
     refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
-    [[ $stderr == *'version 7'* ]]
+    [[ $stderr == *'later version'*'newer distdbd'* ]]
 }
