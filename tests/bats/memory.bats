@@ -145,6 +145,20 @@ store() {
     eventually ctl health
 }
 
+@test "the history is cut as before once the member has its memory back" {
+    on_machine 128 start_cluster 3
+    store k 1
+    kill_node node3
+    on_machine 64 start_node node3
+    eventually has_quota node1 16
+    kill_node node3
+    on_machine 128 start_node node3
+    eventually has_quota node1 32
+    for _ in {1..40}; do store k 1; done
+    eventually eval '[ "$(of node1 status raft.history_bytes)" -lt 17000000 ]'
+    eventually ctl health
+}
+
 @test "a restored cluster does not refuse a small member" {
     start_single
     store k/ 18

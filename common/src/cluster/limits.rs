@@ -87,11 +87,17 @@ impl Limits {
         history_bytes / 8 * 7 > self.history_bytes_max(used)
     }
 
-    /// These limits for a cluster that keeps a history of `history_bytes`, although it is too large,
-    /// and the bytes that then count against the quota. Writes stop at half of the memory.
-    pub(crate) fn keeping(self, history_bytes: u64) -> (Self, u64) {
+    /// Whether these are default limits, and leave much less for the history than `other`.
+    pub(crate) fn is_far_below(&self, other: &Self) -> bool {
+        self.is_history_default && self.would_cut(0, other.history_bytes_max(0))
+    }
+
+    /// These limits for a cluster that keeps a history of `history_bytes` as far as `ceiling`
+    /// allows, and the bytes that then count against the quota. Writes stop at half of the memory.
+    pub(crate) fn keeping(self, ceiling: &Self, history_bytes: u64) -> (Self, u64) {
         let excess = history_bytes.saturating_sub(self.quota_bytes.unwrap_or(u64::MAX));
-        (Self { history_bytes: u64::MAX, shared_bytes: None, ..self }, excess)
+        let Self { history_bytes, shared_bytes, .. } = *ceiling;
+        (Self { history_bytes, shared_bytes, ..self }, excess)
     }
 
     /// The bytes of raft mode that count against the quota. History is free, because it is

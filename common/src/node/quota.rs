@@ -22,7 +22,7 @@ use crate::modes::causal::Causal;
 const KEY_BYTES: u64 = 256;
 
 const FLAGS_HINT: &str = "give the smallest member more memory, delete keys, run \
-                          distdbctl compact, or set distdbd's --quota and --history-size";
+                          distdbctl compact REVISION, or set distdbd's --quota and --history-size";
 
 #[derive(Debug)]
 pub(super) struct Quota {
@@ -34,8 +34,10 @@ pub(super) struct Quota {
     chosen_for: Option<(u64, usize, Option<NodeId>, u32)>,
     /// The smallest size of the data since this node last reached a majority.
     base_bytes: u64,
-    /// Whether the history is not cut for its size. That holds from when its default limit falls,
-    /// or the node starts, until it fits: a member that returns smaller must not delete it.
+    /// The limits that the largest member would have alone.
+    ceiling: Limits,
+    /// Whether only `ceiling` limits the history. That holds from when a member returns smaller
+    /// than the others until the history fits it, so that it does not delete everybody's history.
     keeps_history: bool,
 }
 
@@ -47,6 +49,7 @@ impl Quota {
             limits: Limits::of_leader(StorageLimits::from(config)),
             chosen_for: None,
             base_bytes: u64::MAX,
+            ceiling: Limits::of_leader(StorageLimits::from(config)),
             keeps_history: false,
         }
     }
@@ -96,24 +99,41 @@ impl Node {
         let (reached, all) = self.side();
         let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader), version));
         if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
-            let next = self.choose_limits(version, None);
-            let old = std::mem::replace(&mut self.quota.limits, next);
-            self.quota.keeps_history |=
-                !old.is_history_default || next.history_bytes_max(0) < old.history_bytes_max(0);
+            self.adopt_limits(version);
         }
         let (limits, history) = (self.quota.limits, self.history_bytes());
         let used = self.used_bytes(&limits, version);
         self.quota.keeps_history = self.quota.keeps_history
-            && limits.is_history_default
+            && limits.is_far_below(&self.quota.ceiling)
             && (limits.would_cut(used, history) || !self.has_caught_up());
         let has_majority = 2 * reached > all;
         self.quota.base_bytes = if has_majority { used } else { used.min(self.quota.base_bytes) };
         let other_bytes = self.bytes_of_other_modes(&limits, version);
-        let (limits, excess) =
-            if self.quota.keeps_history { limits.keeping(history) } else { (limits, 0) };
+        let (limits, excess) = if self.quota.keeps_history {
+            limits.keeping(&self.quota.ceiling, history)
+        } else {
+            (limits, 0)
+        };
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.set_limits(limits, other_bytes + excess);
         }
+    }
+
+    fn adopt_limits(&mut self, version: u32) {
+        let own = StorageLimits::from(&self.config);
+        let known = self.quota.members.0.values();
+        let known = known.filter(|known| self.membership.member(known.node).is_some());
+        let largest = known.map(|known| known.limits).chain([own]).max_by_key(|of| of.memory_bytes);
+        let largest = largest.unwrap_or(own);
+        let ceiling = Limits::of_members(largest, &[largest]);
+        let next = self.choose_limits(version, None);
+        let old = std::mem::replace(&mut self.quota.limits, next);
+        let is_new_ceiling = std::mem::replace(&mut self.quota.ceiling, ceiling) != ceiling;
+        // The other members see the limits fall. The small one has just started, and sees only that
+        // they are larger.
+        let is_small = Limits::of_members(own, &[own]).is_far_below(&ceiling);
+        self.quota.keeps_history |=
+            old.is_history_default && next.is_far_below(&old) || is_new_ceiling && is_small;
     }
 
     fn has_caught_up(&self) -> bool {
