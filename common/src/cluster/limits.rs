@@ -137,16 +137,21 @@ impl Limits {
     ) -> Result<(), String> {
         let is_full = |limits: &Self, used| limits.quota_bytes.is_some_and(|quota| used >= quota);
         if is_full(next, used.1) && !is_full(self, used.0) {
-            let (data, quota) = (mebibytes(used.1), mebibytes(next.quota_bytes.unwrap_or(0)));
+            let data = mebibytes(used.1);
+            let quota = mebibytes(next.quota_bytes.unwrap_or(0));
             return Err(format!(
                 "stop writes: the data takes {data}, and the quota would be {quota}"
             ));
         }
-        let (before, after) = (self.history_bytes_max(used.0), next.history_bytes_max(used.1));
+        let before = self.history_bytes_max(used.0);
+        let after = next.history_bytes_max(used.1);
         // Machines of one type differ a little, and a full history is about to be cut anyway.
         if history_bytes > after && after < before / 8 * 7 {
-            let (history, after) = (mebibytes(history_bytes), mebibytes(after));
-            return Err(format!("cut the history from {history} to less than {after}"));
+            let history = mebibytes(history_bytes);
+            return Err(format!(
+                "cut the history from {history} to less than {}",
+                mebibytes(after)
+            ));
         }
         Ok(())
     }

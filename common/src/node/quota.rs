@@ -2,7 +2,7 @@
 //! nodes, and to `upgrade finalize`.
 
 use distdb_protocol::access::STRICT_VERSION;
-use distdb_protocol::identity::NodeId;
+use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::{Call, Request};
@@ -101,7 +101,8 @@ impl Node {
         if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
             self.adopt_limits(version);
         }
-        let (limits, history) = (self.quota.limits, self.history_bytes());
+        let limits = self.quota.limits;
+        let history = self.history_bytes();
         let used = self.used_bytes(&limits, version);
         self.quota.keeps_history = self.quota.keeps_history
             && limits.is_far_below(&self.quota.ceiling)
@@ -121,9 +122,8 @@ impl Node {
 
     fn adopt_limits(&mut self, version: u32) {
         let own = StorageLimits::from(&self.config);
-        let known = self.quota.members.0.values();
-        let known = known.filter(|known| self.membership.member(known.node).is_some());
-        let largest = known.map(|known| known.limits).chain([own]).max_by_key(|of| of.memory_bytes);
+        let all = self.limits_of_others().map(|(_, limits)| limits).chain([own]);
+        let largest = all.max_by_key(|limits| limits.memory_bytes);
         let largest = largest.unwrap_or(own);
         let ceiling = Limits::of_members(largest, &[largest]);
         let next = self.choose_limits(version, None);
@@ -134,6 +134,13 @@ impl Node {
         let is_small = Limits::of_members(own, &[own]).is_far_below(&ceiling);
         self.quota.keeps_history |=
             old.is_history_default && next.is_far_below(&old) || is_new_ceiling && is_small;
+    }
+
+    /// The limits that the other current members have announced.
+    fn limits_of_others(&self) -> impl Iterator<Item = (&NodeName, StorageLimits)> {
+        let known = self.quota.members.0.iter();
+        let current = known.filter(|(_, known)| self.membership.member(known.node).is_some());
+        current.map(|(name, known)| (name, known.limits))
     }
 
     fn has_caught_up(&self) -> bool {
@@ -148,9 +155,8 @@ impl Node {
     pub(crate) fn history_excess(&self) -> Option<String> {
         (self.quota.keeps_history && self.has_caught_up()).then(|| {
             let own = (&self.config.name, self.config.policy.memory_bytes);
-            let known = self.quota.members.0.iter();
-            let known = known.filter(|(_, known)| self.membership.member(known.node).is_some());
-            let sizes = known.map(|(name, known)| (name, known.limits.memory_bytes)).chain([own]);
+            let others = self.limits_of_others();
+            let sizes = others.map(|(name, limits)| (name, limits.memory_bytes)).chain([own]);
             let (smallest, _) = sizes.min_by_key(|(_, bytes)| *bytes).unwrap_or(own);
             let history = mebibytes(self.history_bytes());
             format!("the history takes {history}, which is too much for {smallest}; {FLAGS_HINT}")
@@ -164,15 +170,14 @@ impl Node {
 
     fn choose_limits(&self, version: u32, joining: Option<StorageLimits>) -> Limits {
         let own = StorageLimits::from(&self.config);
-        let known = || self.quota.members.0.values();
+        let mut known = self.quota.members.0.values();
         let leader = self.raft().and_then(Raft::leader);
-        let leader = known().find(|known| Some(known.node) == leader).map_or(own, |of| of.limits);
+        let leader = known.find(|known| Some(known.node) == leader).map_or(own, |of| of.limits);
         if version < STRICT_VERSION {
             return Limits::of_leader(leader);
         }
-        let members = known().filter(|known| self.membership.member(known.node).is_some());
-        let members: Vec<_> =
-            members.map(|known| known.limits).chain(joining).chain([own]).collect();
+        let others = self.limits_of_others().map(|(_, limits)| limits);
+        let members: Vec<_> = others.chain(joining).chain([own]).collect();
         Limits::of_members(leader, &members)
     }
 

@@ -57,14 +57,15 @@ impl RaftMode {
 
     /// Sets the cluster's limits, and how much of the quota the other modes use.
     pub(crate) fn set_limits(&mut self, limits: Limits, other_bytes: u64) {
-        (self.replica.limits, self.replica.other_bytes) = (limits, other_bytes);
+        self.replica.limits = limits;
+        self.replica.other_bytes = other_bytes;
     }
 
     /// The history's limits on count and size, if it has reached either.
     fn reached_history_limits(&self) -> Option<HistoryLimits> {
         let history = &self.state().history;
-        let (events, bytes) =
-            (self.replica.limits.history_events, self.replica.history_bytes_max());
+        let events = self.replica.limits.history_events;
+        let bytes = self.replica.history_bytes_max();
         let is_full = history.len() as u64 >= events || history.bytes() > bytes;
         is_full.then(|| HistoryLimits::new(events, bytes))
     }
