@@ -103,6 +103,8 @@ impl OperatedFleet {
     /// Ends all faults, and waits until `health` succeeds everywhere.
     pub(super) fn await_rest(&mut self) {
         self.repair();
+        // The repair of a silent cut ends its connection, which the members learn only now.
+        self.pass(1);
         // An idle member finds out by itself that its disk is no longer slow.
         self.pass(self.disk_repaired_at.map_or(0, |at| (at + RETEST).saturating_sub(self.beat)));
         let deadline = self.beat + RECOVERY_MAX;
