@@ -133,7 +133,7 @@ pub(crate) struct Driver {
     pub(crate) newcomers: VecDeque<JoinReplySender>,
     /// The random secret of each pending request to invite a member or an agent. It is kept here
     /// until the reply, which gives it to the client as part of the join token.
-    pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
+    pub(crate) secrets: BTreeMap<RequestId, invite::TokenSecret>,
     /// Passes `init` requests to the discovery task, which finds or creates this node's cluster.
     /// `None` unless the node is set up to join with `--secret-file`, and has no join token.
     pub(crate) discovery: Option<mpsc::Sender<PendingClusterInit>>,

@@ -36,6 +36,8 @@ agent_is_refused() {
     kill_node node2
     is_refused node2 --join "$foreign"
     [[ $stderr == *'new token of another cluster'* ]]
+    is_refused node2 --join "$(invite node1 --agent web)"
+    [[ $stderr == *'new token for an agent'* ]]
     is_refused node2 --join "${foreign%???}"
     rm data-node2/settings.json
     start_node node2 --join "${foreign%???}"
@@ -56,6 +58,9 @@ agent_is_refused() {
     [[ $stderr == *"for the cluster $(of other status cluster)"* ]]
     start_agent web1
     agent_is_refused --join "$(invite other --agent db | head -c 70)"
+    start_agent web1
+    agent_is_refused --join "$(invite node1)"
+    [[ $stderr == *'is for a member'* ]]
     start_agent web1
     token=$(invite node1 --agent web)
     agent_is_refused --join "$token"

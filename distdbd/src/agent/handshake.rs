@@ -144,7 +144,9 @@ impl AgentCredentials {
         let accepted = enrolled.accepted?;
         let token = self.token.as_ref().filter(|token| token.invitation != accepted)?;
         let AgentWelcome { cluster, role, token_role, .. } = welcome;
-        let wanted = if token.cluster == *cluster {
+        let wanted = if token.is_for_agents == Some(false) {
+            "a member".to_owned()
+        } else if token.cluster == *cluster {
             format!("the role {}", token_role.as_ref().filter(|wanted| *wanted != role)?)
         } else {
             format!("the cluster {}", token.cluster)

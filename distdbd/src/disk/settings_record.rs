@@ -20,6 +20,8 @@ const FILE: &str = "settings.json";
 pub(crate) struct SettingsRecord {
     /// The token's cluster, and its id, which is a hash.
     token: Option<(ClusterId, InvitationId)>,
+    #[serde(skip)]
+    is_agent_token: bool,
     /// The absolute path of `--restore`, as text.
     restore: Option<String>,
     /// `--at` as it was typed, because `10 min ago` means another time at each start.
@@ -35,6 +37,7 @@ impl SettingsRecord {
         let restore = args.restore.as_ref().and_then(|path| std::path::absolute(path).ok());
         Self {
             token: token.map(|token| (token.cluster, token.invitation)),
+            is_agent_token: token.is_some_and(|token| token.is_for_agents == Some(true)),
             restore: restore.map(|path| PathBuf::from_iter(&path).to_string_lossy().into_owned()),
             at: args.at.clone(),
             cluster,
@@ -60,6 +63,12 @@ impl SettingsRecord {
              cluster, remove this member from its old one, and move the directory aside. To stay, \
              remove the token"
         );
+        ensure!(
+            !self.is_agent_token || self.token == recorded.token,
+            "--join has a new token for an agent, but {shown} holds a member's data. To become an \
+             agent, remove this member, move the directory aside, and add --agent. To stay, remove \
+             the token"
+        );
         Ok(())
     }
 
@@ -70,6 +79,7 @@ impl SettingsRecord {
         let kept = recorded.clone().filter(|_| self.cluster.is_some()).unwrap_or_default();
         let record = Self {
             token: self.token.or(kept.token),
+            is_agent_token: false,
             restore: self.restore.or(kept.restore),
             at: self.at.or(kept.at),
             cluster: self.cluster,

@@ -195,7 +195,14 @@ impl ClusterDiscovery {
         self.answer_requests(cluster, false);
         let secret = self.secret.0;
         let invitation = proof::verifier(&self.secret.0).id();
-        let token = Token { secret, cluster, invitation, index: 0, addresses: Vec::new() };
+        let token = Token {
+            secret,
+            cluster,
+            invitation,
+            index: 0,
+            addresses: Vec::new(),
+            is_for_agents: None,
+        };
         let seeds = JoinSeeds { token: Some(token), ..JoinSeeds::default() };
         // Pick a member at random, because any single one may be cut off from the leader.
         let address = &addresses[rand::random_range(0..addresses.len())];

@@ -26,6 +26,10 @@ pub struct Token {
     pub index: u64,
     /// The addresses of members at the time when the token was created.
     pub addresses: Vec<String>,
+    /// Whether the token admits agents instead of members. Tokens of release 0.7.0 don't say. It is
+    /// encoded last, where that release ignores it.
+    #[serde(skip)]
+    pub is_for_agents: Option<bool>,
 }
 
 /// The error for a text that is not a valid token.
@@ -38,7 +42,8 @@ pub struct TokenError;
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", encode(self))
+        let word = self.is_for_agents.map_or_else(|| encode(self), |kind| encode(&(self, kind)));
+        write!(f, "{PREFIX}{word}")
     }
 }
 
@@ -46,7 +51,10 @@ impl FromStr for Token {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        text.strip_prefix(PREFIX).and_then(decode).ok_or(TokenError)
+        let word = text.strip_prefix(PREFIX).ok_or(TokenError)?;
+        let with_kind =
+            decode(word).map(|(token, kind)| Self { is_for_agents: Some(kind), ..token });
+        with_kind.or_else(|| decode(word)).ok_or(TokenError)
     }
 }
 
@@ -72,7 +80,9 @@ mod tests {
         let cluster = ClusterId(1);
         let invitation = InvitationId(2);
         let addresses = vec!["a:1".into()];
-        let token = Token { secret: [7; 32], cluster, invitation, index: 3, addresses };
+        let is_for_agents = Some(true);
+        let token =
+            Token { secret: [7; 32], cluster, invitation, index: 3, addresses, is_for_agents };
         let text = token.to_string();
         assert!(text.parse() == Ok(token));
         for at in 0..text.len() {

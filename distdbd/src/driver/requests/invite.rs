@@ -15,10 +15,18 @@ use crate::join::proof;
 /// ones. A few are enough, because a node needs only one that answers in order to join.
 const ADDRESSES_MAX: usize = 5;
 
+/// The parts of a token that the reply of the node's core does not have.
+#[derive(Clone, Copy)]
+pub(crate) struct TokenSecret {
+    secret: [u8; 32],
+    is_for_agents: bool,
+}
+
 /// If `call` requests an invitation for a new member or agent, generates and returns the
 /// invitation's secret. Only the secret's hash is put into `call`, to be stored.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no invitations")]
-pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
+pub(crate) fn generate_secret(call: &mut Call) -> Option<TokenSecret> {
+    let is_for_agents = matches!(call.request, Request::AgentInvite(_));
     let verifier = match &mut call.request {
         Request::MemberInvite(invite) => &mut invite.verifier,
         Request::AgentInvite(invite) => &mut invite.verifier,
@@ -31,7 +39,7 @@ pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     // join token, but the token's secret is never stored.
     call.tag = None;
     call.once = None;
-    Some(secret)
+    Some(TokenSecret { secret, is_for_agents })
 }
 
 /// Builds the reply that gives a client the join token for a new invitation. `index` is the Raft
@@ -42,7 +50,7 @@ pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
 pub(crate) fn reply(
     invitation: InvitationId,
     index: u64,
-    secret: [u8; 32],
+    TokenSecret { secret, is_for_agents }: TokenSecret,
     node: &Node,
     better_addresses: Vec<String>,
 ) -> Reply {
@@ -54,6 +62,7 @@ pub(crate) fn reply(
     let mut addresses: Vec<_> =
         [hello.address].into_iter().chain(others).take(ADDRESSES_MAX).collect();
     addresses.extend(better_addresses.into_iter().take(ADDRESSES_MAX));
-    let token = Token { secret, cluster, invitation, index, addresses }.to_string();
+    let is_for_agents = Some(is_for_agents);
+    let token = Token { secret, cluster, invitation, index, addresses, is_for_agents }.to_string();
     Reply::Invited(Invited { token, invitation, index })
 }
