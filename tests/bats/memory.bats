@@ -94,6 +94,10 @@ store() {
     kill_node node2
     refute store k/ 20 2>refusal
     grep '1 of 3 members alone' refusal
+    eventually grep -q '"base_bytes":[0-9]' data-node1/limits.json
+    kill_node node1
+    start_node node1
+    eventually eval 'store more 1 2>&1 | grep "1 of 3 members alone"'
     start_node node2
     eventually store l/ 2
 }
@@ -137,12 +141,26 @@ store() {
     eventually has_quota node1 16
     eventually ctl member transfer node3
     eventually eval 'ctl health 2>&1 | grep "history.*too much for node3.*compact"'
-    [ "$(of node3 status raft.floor)" -lt 2 ]
+    kill_node node2
+    start_node node2
+    eventually ctl member transfer node2
+    ctl put k v
+    [ "$(of node2 status raft.floor)" -lt 2 ]
     ctl compact "$(ctl put k v -v)"
     eventually ctl health
     for _ in {1..10}; do store k/ 2; done
     eventually eval '[ "$(of node1 status raft.history_bytes)" -lt 9000000 ]'
     eventually ctl health
+}
+
+@test "a single node that returns smaller deletes no history" {
+    start_single
+    for _ in {1..10}; do store k/ 2; done
+    kill_node node1
+    on_machine 64 start_node node1
+    eventually eval 'ctl health 2>&1 | grep "history.*too much for node1"'
+    ctl put k v
+    [ "$(of node1 status raft.floor)" -lt 2 ]
 }
 
 @test "the history is cut as before once the member has its memory back" {

@@ -39,7 +39,7 @@ pub(crate) struct Limits {
     /// The memory of the smallest member, unless `--quota` is given.
     memory_bytes: Option<u64>,
     /// Whether only the machines' sizes limit the bytes of the history.
-    pub(crate) is_history_default: bool,
+    is_history_default: bool,
 }
 
 impl Limits {
@@ -83,21 +83,47 @@ impl Limits {
     }
 
     /// Whether a history of `history_bytes` exceeds its limit by more than ordinary growth does.
-    pub(crate) fn would_cut(&self, used: u64, history_bytes: u64) -> bool {
+    fn would_cut(&self, used: u64, history_bytes: u64) -> bool {
         history_bytes / 8 * 7 > self.history_bytes_max(used)
     }
 
-    /// Whether these are default limits, and leave much less for the history than `other`.
-    pub(crate) fn is_far_below(&self, other: &Self) -> bool {
-        self.is_history_default && self.would_cut(0, other.history_bytes_max(0))
+    /// Returns the history's *allowance*: the limit under which it has grown. That follows these
+    /// limits, unless they are defaults that have fallen and would cut it. So a member that returns
+    /// with less memory does not delete everybody's history.
+    ///
+    /// `former` is the last allowance. `sizes` has the bytes of the data and of the history; it is
+    /// `None` until the node has caught up with the log.
+    pub(crate) fn history_allowance(&self, former: u64, sizes: Option<(u64, u64)>) -> u64 {
+        let own = self.history_bytes_max(0);
+        match sizes {
+            None => former,
+            Some((used, history)) if self.is_below(former) && self.would_cut(used, history) => {
+                former
+            }
+            Some(_) => own,
+        }
     }
 
-    /// These limits for a cluster that keeps a history of `history_bytes` as far as `ceiling`
-    /// allows, and the bytes that then count against the quota. Writes stop at half of the memory.
-    pub(crate) fn keeping(self, ceiling: &Self, history_bytes: u64) -> (Self, u64) {
+    /// Whether these are default limits, and leave the history much less than `allowance`.
+    pub(crate) fn is_below(&self, allowance: u64) -> bool {
+        self.is_history_default && self.would_cut(0, allowance)
+    }
+
+    /// These limits for a history of `history_bytes` with this `allowance`, and how many of its bytes
+    /// count against the quota. A history that is kept above its limit stops writes at half of the
+    /// memory.
+    pub(crate) fn with_allowance(self, allowance: u64, history_bytes: u64) -> (Self, u64) {
+        if !self.is_below(allowance) {
+            return (self, 0);
+        }
         let excess = history_bytes.saturating_sub(self.quota_bytes.unwrap_or(u64::MAX));
-        let Self { history_bytes, shared_bytes, .. } = *ceiling;
-        (Self { history_bytes, shared_bytes, ..self }, excess)
+        (Self { history_bytes: allowance, shared_bytes: None, ..self }, excess)
+    }
+
+    /// How many of the `bytes` of broadcast mode's tombstones count against the quota. They stay
+    /// while a member is down, and no client can delete them, so half a quota of them is free.
+    pub(crate) fn used_by_tombstones(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.quota_bytes.unwrap_or(0) / 2)
     }
 
     /// The bytes of raft mode that count against the quota. History is free, because it is
@@ -221,15 +247,28 @@ impl MemberLimits {
     }
 }
 
+/// What a node stores about the limits, so that a restart changes none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedLimits {
+    pub members: MemberLimits,
+    /// See [`Limits::history_allowance`]. Without one, the node assumes the highest.
+    pub(crate) history_allowance: Option<u64>,
+    /// While the node reaches no majority: the smallest size of the data since it last did.
+    pub(crate) base_bytes: Option<u64>,
+}
+
+#[cfg(test)]
+mod history_model;
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    const MIB: u64 = 1 << 20;
+    pub(super) const MIB: u64 = 1 << 20;
 
-    fn machine(memory_bytes: u64) -> StorageLimits {
+    pub(super) fn machine(memory_bytes: u64) -> StorageLimits {
         StorageLimits {
             history_bytes: (memory_bytes / 8).min(1024 * MIB),
             history_events: 250_000,
@@ -256,6 +295,19 @@ mod tests {
                 prop_assert!(limits.shared_bytes.unwrap() <= member.memory_bytes / 4);
                 prop_assert!(limits.history_bytes <= member.history_bytes);
             }
+        }
+
+        #[test]
+        fn all_that_the_default_limits_admit_fits_into_the_memory(
+            memory in 16 * MIB..1 << 40,
+            tombstones in 0..1_u64 << 40,
+        ) {
+            let limits = Limits::of_members(machine(memory), &[machine(memory)]);
+            let quota = limits.quota_bytes.unwrap();
+            let free = tombstones - limits.used_by_tombstones(tombstones);
+            // Raft mode and causal mode each remember their own clients.
+            prop_assert!(quota + free + 2 * limits.clients_bytes_max() <= memory / 100 * 55);
+            prop_assert!(limits.used_by_tombstones(quota) < quota, "deleting all keys makes space");
         }
 
         #[test]

@@ -13,7 +13,9 @@ use distdb_store::kv::session::too_many_clients;
 use super::Node;
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
-use crate::cluster::limits::{Announced, Limits, MemberLimits, mebibytes, quota_exceeded};
+use crate::cluster::limits::{
+    Announced, Limits, MemberLimits, SavedLimits, mebibytes, quota_exceeded,
+};
 use crate::config::{Config, StorageLimits};
 use crate::consensus::Raft;
 use crate::modes::causal::Causal;
@@ -26,45 +28,34 @@ const FLAGS_HINT: &str = "give the smallest member more memory, delete keys, run
 
 #[derive(Debug)]
 pub(super) struct Quota {
-    members: MemberLimits,
-    /// Rises whenever the limits in `members` change.
+    saved: SavedLimits,
+    /// Rises whenever `saved` must be stored again.
     changes: u64,
     limits: Limits,
     /// What `limits` was chosen for: `changes`, the number of members, the leader and the version.
     chosen_for: Option<(u64, usize, Option<NodeId>, u32)>,
-    /// The smallest size of the data since this node last reached a majority.
-    base_bytes: u64,
-    /// The limits that the largest member would have alone.
-    ceiling: Limits,
-    /// Whether only `ceiling` limits the history. That holds from when a member returns smaller
-    /// than the others until the history fits it, so that it does not delete everybody's history.
-    keeps_history: bool,
 }
 
 impl Quota {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            members: MemberLimits::default(),
+            saved: SavedLimits::default(),
             changes: 0,
             limits: Limits::of_leader(StorageLimits::from(config)),
             chosen_for: None,
-            base_bytes: u64::MAX,
-            ceiling: Limits::of_leader(StorageLimits::from(config)),
-            keeps_history: false,
         }
     }
 }
 
 impl Node {
-    /// The limits of the other members, and a number that rises when they change. The daemon stores
-    /// them for [`Self::recall_limits`].
-    pub fn member_limits(&self) -> (u64, &MemberLimits) {
-        (self.quota.changes, &self.quota.members)
+    /// What the daemon must store for [`Self::recall_limits`], and a number that rises with it.
+    pub fn limits_to_save(&self) -> (u64, &SavedLimits) {
+        (self.quota.changes, &self.quota.saved)
     }
 
-    /// Starts from the limits of the other members that an earlier run has stored.
-    pub fn recall_limits(&mut self, members: MemberLimits) {
-        self.quota.members = members;
+    /// Starts from what an earlier run has stored.
+    pub fn recall_limits(&mut self, saved: SavedLimits) {
+        self.quota.saved = saved;
         self.quota.chosen_for = None;
         self.update_limits();
     }
@@ -76,7 +67,7 @@ impl Node {
     }
 
     pub(super) fn hear_limits(&mut self, heard: MemberLimits) {
-        let Quota { members, changes, .. } = &mut self.quota;
+        let Quota { saved: SavedLimits { members, .. }, changes, .. } = &mut self.quota;
         let is_member = |node| self.membership.member(node).is_some();
         for (name, heard) in heard.0 {
             if is_member(heard.node) && heard.node != self.config.node {
@@ -89,7 +80,7 @@ impl Node {
     /// The limits of the members that are down, which a peer may have never heard.
     pub(super) fn limits_of_absent(&self) -> MemberLimits {
         let is_absent = |node| self.membership.member(node).is_some() && !self.is_connected(node);
-        let absent = self.quota.members.0.iter().filter(|(_, known)| is_absent(known.node));
+        let absent = self.quota.saved.members.0.iter().filter(|(_, known)| is_absent(known.node));
         MemberLimits(absent.map(|(name, known)| (name.clone(), *known)).collect())
     }
 
@@ -99,46 +90,30 @@ impl Node {
         let (reached, all) = self.side();
         let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader), version));
         if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
-            self.adopt_limits(version);
+            self.quota.limits = self.choose_limits(version, None);
         }
         let limits = self.quota.limits;
         let history = self.history_bytes();
         let used = self.used_bytes(&limits, version);
-        self.quota.keeps_history = self.quota.keeps_history
-            && limits.is_far_below(&self.quota.ceiling)
-            && (limits.would_cut(used, history) || !self.has_caught_up());
-        let has_majority = 2 * reached > all;
-        self.quota.base_bytes = if has_majority { used } else { used.min(self.quota.base_bytes) };
+        let sizes = self.has_caught_up().then_some((used, history));
+        let Quota { saved, changes, .. } = &mut self.quota;
+        let former = saved.history_allowance.unwrap_or(u64::MAX);
+        let allowance = limits.history_allowance(former, sizes);
+        let base = (2 * reached <= all).then(|| used.min(saved.base_bytes.unwrap_or(used)));
+        // Deletions lower the base, which is not worth a write to the disk each.
+        *changes += u64::from(allowance != former || base.is_some() != saved.base_bytes.is_some());
+        saved.history_allowance = Some(allowance);
+        saved.base_bytes = base;
         let other_bytes = self.bytes_of_other_modes(&limits, version);
-        let (limits, excess) = if self.quota.keeps_history {
-            limits.keeping(&self.quota.ceiling, history)
-        } else {
-            (limits, 0)
-        };
+        let (limits, excess) = limits.with_allowance(allowance, history);
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.set_limits(limits, other_bytes + excess);
         }
     }
 
-    fn adopt_limits(&mut self, version: u32) {
-        let own = StorageLimits::from(&self.config);
-        let all = self.limits_of_others().map(|(_, limits)| limits).chain([own]);
-        let largest = all.max_by_key(|limits| limits.memory_bytes);
-        let largest = largest.unwrap_or(own);
-        let ceiling = Limits::of_members(largest, &[largest]);
-        let next = self.choose_limits(version, None);
-        let old = std::mem::replace(&mut self.quota.limits, next);
-        let is_new_ceiling = std::mem::replace(&mut self.quota.ceiling, ceiling) != ceiling;
-        // The other members see the limits fall. The small one has just started, and sees only that
-        // they are larger.
-        let is_small = Limits::of_members(own, &[own]).is_far_below(&ceiling);
-        self.quota.keeps_history |=
-            old.is_history_default && next.is_far_below(&old) || is_new_ceiling && is_small;
-    }
-
     /// The limits that the other current members have announced.
     fn limits_of_others(&self) -> impl Iterator<Item = (&NodeName, StorageLimits)> {
-        let known = self.quota.members.0.iter();
+        let known = self.quota.saved.members.0.iter();
         let current = known.filter(|(_, known)| self.membership.member(known.node).is_some());
         current.map(|(name, known)| (name, known.limits))
     }
@@ -153,7 +128,8 @@ impl Node {
 
     /// Says so if the cluster keeps a history that is too large for its smallest member.
     pub(crate) fn history_excess(&self) -> Option<String> {
-        (self.quota.keeps_history && self.has_caught_up()).then(|| {
+        let allowance = self.quota.saved.history_allowance?;
+        (self.quota.limits.is_below(allowance) && self.has_caught_up()).then(|| {
             let own = (&self.config.name, self.config.policy.memory_bytes);
             let others = self.limits_of_others();
             let sizes = others.map(|(name, limits)| (name, limits.memory_bytes)).chain([own]);
@@ -170,7 +146,7 @@ impl Node {
 
     fn choose_limits(&self, version: u32, joining: Option<StorageLimits>) -> Limits {
         let own = StorageLimits::from(&self.config);
-        let mut known = self.quota.members.0.values();
+        let mut known = self.quota.saved.members.0.values();
         let leader = self.raft().and_then(Raft::leader);
         let leader = known.find(|known| Some(known.node) == leader).map_or(own, |of| of.limits);
         if version < STRICT_VERSION {
@@ -187,9 +163,6 @@ impl Node {
     }
 
     /// The size of the keys in causal and broadcast mode, as far as it counts at `version`.
-    ///
-    /// Tombstones stay while a member is down, and no client can delete them. So they are free up to
-    /// half the quota.
     fn bytes_of_other_modes(&self, limits: &Limits, version: u32) -> u64 {
         if version < STRICT_VERSION {
             return 0;
@@ -197,8 +170,7 @@ impl Node {
         let causal = self.causal.as_ref().map(Causal::store);
         let causal = causal.map_or(0, |store| store.saved_bytes() + store.keys() * KEY_BYTES);
         let store = self.broadcast.store();
-        let free = limits.quota_bytes.unwrap_or(0) / 2;
-        let tombstones = (store.tombstones() * KEY_BYTES).saturating_sub(free);
+        let tombstones = limits.used_by_tombstones(store.tombstones() * KEY_BYTES);
         causal + store.bytes() + store.keys() * KEY_BYTES + tombstones
     }
 
@@ -231,10 +203,11 @@ impl Node {
     /// Says why this node refuses writes in causal and broadcast mode, if it does.
     pub(crate) fn quota_shortage(&self) -> Option<String> {
         let version = self.cluster_version();
-        let Quota { limits, base_bytes, .. } = &self.quota;
+        let Quota { limits, saved, .. } = &self.quota;
         let used = self.used_bytes(limits, version);
         let (reached, all) = self.side();
-        let quota = limits.quota_of_side(used.min(*base_bytes), reached, all)?;
+        let base = used.min(saved.base_bytes.unwrap_or(used));
+        let quota = limits.quota_of_side(base, reached, all)?;
         (version >= STRICT_VERSION && used >= quota).then(|| {
             if Some(quota) == limits.quota_bytes {
                 format!("{used} of {quota} bytes are in use")
@@ -250,7 +223,7 @@ impl Node {
         let name = &joining.name;
         let version = self.cluster_version();
         let next = self.choose_limits(version, joining.limits);
-        let is_replacement = self.quota.members.0.contains_key(name)
+        let is_replacement = self.quota.saved.members.0.contains_key(name)
             || self.membership.members().named(name).is_some()
             || self.raft_mode.as_ref().is_some_and(|raft_mode| {
                 let seats = raft_mode.raft().configuration().seats();

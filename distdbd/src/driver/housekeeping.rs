@@ -33,13 +33,13 @@ pub(crate) struct HousekeepingSchedule {
     /// Whether the warning "this node is stalled" was logged, so that it is not repeated. Reset
     /// when the node has caught up with the Raft log.
     pub(super) is_stall_logged: bool,
-    /// The number of changes of the members' limits that are saved.
+    /// The number that `Node::limits_to_save` gave when the limits were last saved.
     saved_limits: u64,
 }
 
 impl Driver {
     pub(super) fn save_member_limits(&mut self) {
-        let (changes, limits) = self.node.member_limits();
+        let (changes, limits) = self.node.limits_to_save();
         if std::mem::replace(&mut self.housekeeping.saved_limits, changes) != changes {
             let (directory, limits) = (self.storage.disk().path().to_owned(), limits.clone());
             self.storage.disk_mut().queue(move |_| {
