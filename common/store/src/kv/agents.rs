@@ -613,6 +613,26 @@ mod tests {
         assert_eq!(names, ["a256", "a7"]);
     }
 
+    #[test]
+    fn before_version_5_an_expired_agent_leaves_no_former_key() {
+        for (version, former) in [(4, 0), (5, 256)] {
+            let mut agents = fleet(256);
+            agents.set_cluster_version(version);
+            agents.on_enrol_request(&enrol_request(256), 3, at(100_000));
+            assert_eq!(agents.former.len(), former, "version {version}");
+        }
+    }
+
+    #[test]
+    fn before_version_5_an_expired_agent_is_not_revoked() {
+        for (version, revocations) in [(4, 0), (5, 1)] {
+            let mut agents = fleet(1);
+            agents.set_cluster_version(version);
+            agents.revoke(&enrol_request(0).name, at(100_000));
+            assert_eq!(agents.revocations(), revocations, "version {version}");
+        }
+    }
+
     fn fleet(count: u16) -> Agents {
         let mut agents = Agents::default();
         let mut invite = AgentInvite::new(enrol_request(0).name);
