@@ -102,6 +102,17 @@ store() {
     eventually store l/ 2
 }
 
+@test "a member whose causal writes outrun their replication takes only its part of the memory" {
+    mode=causal
+    on_machine 96 start_cluster 3 --enable-faults --election-timeout 20s
+    for peer in node2 node3; do ctl fault rate $peer 20K; done
+    refute store k/ 20 --timeout $((slowness))s 2>refusal
+    grep 'yet to receive' refusal
+    [ "$(ctl list k/ --count)" -le 18 ]
+    ctl fault heal
+    eventually store l/ 2
+}
+
 @test "a new member is refused if it would stop writes or cut the history, unless flags say so" {
     start_single
     store k/ 18
@@ -161,6 +172,9 @@ store() {
     eventually eval 'ctl health 2>&1 | grep "history.*too much for node1"'
     ctl put k v
     [ "$(of node1 status raft.floor)" -lt 2 ]
+    ctl mode set c/ causal
+    refute store c/ 15 2>refusal
+    grep 'quota exceeded.*distdbctl compact' refusal
 }
 
 @test "the history is cut as before once the member has its memory back" {

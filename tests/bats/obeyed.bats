@@ -27,7 +27,7 @@ agent_is_refused() {
 @test "a member refuses a new token of another cluster, unless its directory has no record" {
     start_single
     start_node other --bootstrap
-    own=$(invite node1) foreign=$(invite other)
+    own=$(invite node1) foreign=$(invite other) for_agents=$(invite node1 --agent web)
     start_node node2 --join "$own"
     wait_for node2 synced
     restart node2 --join "$own"
@@ -36,7 +36,7 @@ agent_is_refused() {
     kill_node node2
     is_refused node2 --join "$foreign"
     [[ $stderr == *'new token of another cluster'* ]]
-    is_refused node2 --join "$(invite node1 --agent web)"
+    is_refused node2 --join "$for_agents"
     [[ $stderr == *'new token for an agent'* ]]
     is_refused node2 --join "${foreign%???}"
     rm data-node2/settings.json

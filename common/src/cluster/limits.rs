@@ -153,6 +153,13 @@ impl Limits {
         self.quota_bytes.map(|quota| quota.min(side))
     }
 
+    /// How many bytes of a node's causal writes a peer may lack, and still count as reached. The
+    /// others can't count these writes against the quota yet. So a node whose writes outrun their
+    /// replication is like a side of a partition.
+    pub(crate) fn backlog_bytes_max(&self, all: usize) -> u64 {
+        self.quota_bytes.map_or(u64::MAX, |quota| quota / 4 / all as u64)
+    }
+
     /// Checks that a change from `self` to `next` neither stops writes nor cuts the history. `used`
     /// has the size of the data as it counts before and after the change.
     pub(crate) fn check_change(
@@ -207,10 +214,16 @@ pub(crate) fn mebibytes(bytes: u64) -> String {
 
 pub(crate) const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
-/// The refusal of a write for the quota. `detail` has the sizes.
-pub(crate) fn quota_exceeded(detail: &str) -> Failure {
+const HISTORY_HINT: &str =
+    "run distdbctl compact REVISION, or give the smallest member more memory";
+
+/// The refusal of a write for the quota. `detail` has the sizes. `history_bytes` is the part of
+/// them that a history takes which is kept above its limit.
+pub(crate) fn quota_exceeded(detail: &str, history_bytes: u64) -> Failure {
     let failure = Failure::new(ErrorCode::Quota, format!("quota exceeded: {detail}"));
-    failure.with_hint(QUOTA_HINT).retry_after_ms(1_000)
+    failure
+        .with_hint(if history_bytes > 0 { HISTORY_HINT } else { QUOTA_HINT })
+        .retry_after_ms(1_000)
 }
 
 /// The limits that a member has announced.
@@ -323,6 +336,7 @@ mod tests {
             let growth: u64 = sides.iter().map(|side| quota(*side).unwrap() - base).sum();
             prop_assert!(base + growth <= memory / 2);
             prop_assert_eq!(quota(all / 2 + 1), limits.quota_bytes);
+            prop_assert!(limits.backlog_bytes_max(all) * all as u64 <= memory / 16);
         }
     }
 

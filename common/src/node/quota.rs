@@ -34,6 +34,10 @@ pub(super) struct Quota {
     limits: Limits,
     /// What `limits` was chosen for: `changes`, the number of members, the leader and the version.
     chosen_for: Option<(u64, usize, Option<NodeId>, u32)>,
+    /// While no majority has this node's recent writes: the smallest size of the data since one did.
+    base_bytes: Option<u64>,
+    /// The part of the quota that a history uses which is kept above its limit.
+    excess_bytes: u64,
 }
 
 impl Quota {
@@ -43,6 +47,8 @@ impl Quota {
             changes: 0,
             limits: Limits::of_leader(StorageLimits::from(config)),
             chosen_for: None,
+            base_bytes: None,
+            excess_bytes: 0,
         }
     }
 }
@@ -55,6 +61,7 @@ impl Node {
 
     /// Starts from what an earlier run has stored.
     pub fn recall_limits(&mut self, saved: SavedLimits) {
+        self.quota.base_bytes = saved.base_bytes;
         self.quota.saved = saved;
         self.quota.chosen_for = None;
         self.update_limits();
@@ -95,20 +102,33 @@ impl Node {
         let limits = self.quota.limits;
         let history = self.history_bytes();
         let used = self.used_bytes(&limits, version);
-        let sizes = self.has_caught_up().then_some((used, history));
-        let Quota { saved, changes, .. } = &mut self.quota;
+        // A new cluster has no history to keep, so its first allowance need not wait for a leader.
+        let is_new = self.founder && self.quota.saved.history_allowance.is_none();
+        let sizes = (is_new || self.has_caught_up()).then_some((used, history));
+        let is_ahead = 2 * self.members_in_step() <= all;
+        let Quota { saved, changes, base_bytes, .. } = &mut self.quota;
         let former = saved.history_allowance.unwrap_or(u64::MAX);
         let allowance = limits.history_allowance(former, sizes);
-        let base = (2 * reached <= all).then(|| used.min(saved.base_bytes.unwrap_or(used)));
+        *base_bytes = is_ahead.then(|| used.min(base_bytes.unwrap_or(used)));
+        let base = base_bytes.filter(|_| 2 * reached <= all);
         // Deletions lower the base, which is not worth a write to the disk each.
         *changes += u64::from(allowance != former || base.is_some() != saved.base_bytes.is_some());
         saved.history_allowance = Some(allowance);
         saved.base_bytes = base;
         let other_bytes = self.bytes_of_other_modes(&limits, version);
         let (limits, excess) = limits.with_allowance(allowance, history);
+        self.quota.excess_bytes = excess;
         if let Some(raft_mode) = &mut self.raft_mode {
-            raft_mode.set_limits(limits, other_bytes + excess);
+            raft_mode.set_limits(limits, other_bytes, excess);
         }
+    }
+
+    /// How many members this node reaches, without those that lack many of its causal writes.
+    fn members_in_step(&self) -> usize {
+        let (reached, all) = self.side();
+        let bytes_max = self.quota.limits.backlog_bytes_max(all);
+        let lagging = self.causal.as_ref().map_or(0, |causal| causal.peers_lacking(bytes_max));
+        reached.saturating_sub(lagging).max(1)
     }
 
     /// The limits that the other current members have announced.
@@ -193,20 +213,32 @@ impl Node {
     /// Refuses a write in causal or broadcast mode that adds data to a full quota. A retry passes,
     /// because it may have been executed.
     pub(super) fn check_quota(&self, call: &Call, mode: Mode) -> Result<(), Failure> {
-        let Some(detail) = self.quota_shortage() else { return Ok(()) };
+        let failure = if let Some(detail) = self.quota_shortage() {
+            quota_exceeded(&detail, self.quota.excess_bytes)
+        } else if self.shortage_among(self.members_in_step()).is_some() {
+            let message = "the other members have yet to receive this node's causal writes";
+            Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100)
+        } else {
+            return Ok(());
+        };
         let causal = self.causal.as_ref().filter(|_| mode == Mode::Causal);
         let is_retry =
             causal.zip(call.tag.as_ref()).is_some_and(|(causal, tag)| causal.has_seen(tag));
-        if call.request.stores() && !is_retry { Err(quota_exceeded(&detail)) } else { Ok(()) }
+        if call.request.stores() && !is_retry { Err(failure) } else { Ok(()) }
     }
 
     /// Says why this node refuses writes in causal and broadcast mode, if it does.
     pub(crate) fn quota_shortage(&self) -> Option<String> {
+        self.shortage_among(self.side().0)
+    }
+
+    /// Says why the data is too large for `reached` members, if it is.
+    fn shortage_among(&self, reached: usize) -> Option<String> {
         let version = self.cluster_version();
-        let Quota { limits, saved, .. } = &self.quota;
-        let used = self.used_bytes(limits, version);
-        let (reached, all) = self.side();
-        let base = used.min(saved.base_bytes.unwrap_or(used));
+        let Quota { limits, base_bytes, excess_bytes, .. } = &self.quota;
+        let used = self.used_bytes(limits, version) + excess_bytes;
+        let (_, all) = self.side();
+        let base = used.min(base_bytes.unwrap_or(used));
         let quota = limits.quota_of_side(base, reached, all)?;
         (version >= STRICT_VERSION && used >= quota).then(|| {
             if Some(quota) == limits.quota_bytes {

@@ -68,6 +68,8 @@ pub(super) struct Replica {
     /// Meanwhile `state` keeps serving reads. The job returns the new state and journal, the
     /// entry's result, and the bytes of history that it freed.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
+    /// The part of the quota that a history uses which is kept above its limit.
+    pub(super) excess_bytes: u64,
     retention: HistoryRetention,
     /// How many changes the event loop has added to the history since compacted history was last
     /// freed (`sweep`). The next `sweep` frees more in proportion, to keep up with the writes.
@@ -114,6 +116,7 @@ impl Replica {
             clock: LogClock::default(),
             renewals: LeaseRenewalTimes::default(),
             presence: AgentPresence::default(),
+            excess_bytes: 0,
             versions: BTreeMap::new(),
             of_previous_release: BTreeSet::new(),
             exposures: BTreeMap::new(),
@@ -612,7 +615,7 @@ impl Replica {
 
     /// The bytes of all modes that count against the quota.
     pub(super) fn quota_used(&self) -> u64 {
-        self.limits.used_by(&self.state) + self.other_bytes
+        self.limits.used_by(&self.state) + self.other_bytes + self.excess_bytes
     }
 
     /// The time in milliseconds on the clock that stamps log entries. A new leader counts on from

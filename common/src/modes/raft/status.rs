@@ -55,8 +55,9 @@ impl RaftMode {
         self.state().modes.mode_of(key)
     }
 
-    /// Sets the cluster's limits, and how much of the quota the other modes use.
-    pub(crate) fn set_limits(&mut self, limits: Limits, other_bytes: u64) {
+    /// Sets the cluster's limits, and how much of the quota the other modes and a kept history use.
+    pub(crate) fn set_limits(&mut self, limits: Limits, other_bytes: u64, excess_bytes: u64) {
+        self.replica.excess_bytes = excess_bytes;
         self.replica.limits = limits;
         self.replica.other_bytes = other_bytes;
     }

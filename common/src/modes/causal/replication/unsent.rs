@@ -68,6 +68,19 @@ impl Causal {
         self.count_unsent(self.config.node, &self.clock, |_| true)
     }
 
+    /// Counts the connected peers that lack more than `bytes` of this node's own writes.
+    pub(crate) fn peers_lacking(&self, bytes: u64) -> usize {
+        let own = self.config.node;
+        let lacks_more = |peer: &&NodeId| {
+            let had = self.member_clocks.get(peer).map_or(0, |known| known.get(own));
+            let last = self.clock.get(own);
+            had < last
+                && (self.log.behind(own, had).is_none()
+                    || self.log.bytes_between(own, had, last) > bytes)
+        };
+        self.peers.keys().filter(lacks_more).count()
+    }
+
     /// Records that `member` has reported this node's removal from the cluster.
     pub(crate) fn on_removed_by(&mut self, member: NodeId) {
         self.removed_by = Some(member);

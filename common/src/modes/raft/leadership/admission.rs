@@ -125,7 +125,7 @@ impl WriteAdmission {
         self.refused_bytes = needed;
         self.refused_at = replica.now();
         let detail = format!("{needed} more bytes are needed, and {taken} of {quota} are in use");
-        Err(quota_exceeded(&detail))
+        Err(quota_exceeded(&detail, replica.excess_bytes))
     }
 
     /// If the write has an idempotency key (`once`), checks that the quota has space for its reply,
