@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# history --limit: the traffic does not grow with the length of the history.
+# history --limit and revert: the traffic grows neither with the history nor with the prefix.
 
 load common
 load agents
@@ -77,4 +77,27 @@ PADDING=$(printf 'x%.0s' {1..400})
     done
     is_cheap 5 app/busy
     is_cheap 5 --prefix app/
+}
+
+@test "reverting a prefix costs what has changed" {
+    start_relay node1
+    repeat 4000 "put app/%04.0f $PADDING"
+    for key in 'app/\xfe' 'app/\xff'; do ctl put --binary "$key" old; done
+    revision=$(ctl put app/gone old -v)
+    ctl put --binary 'app/\xff' new
+    printf '%s\n' 'put app/0007 new' 'delete app/gone' 'put app/added new' | ctl batch >/dev/null
+    ctl --socket relay.sock revert --prefix app/ "$revision"
+    traffic_is_below 50000
+    ctl diff "$revision" --prefix app/
+    [ "$(ctl list app/ --count)" = 4001 ]
+    ctl delete --binary 'app/\xfe'
+    ctl revert --prefix app/ "$revision"
+    for key in 'app/\xfe' 'app/\xff'; do [ "$(ctl get --binary "$key")" = old ]; done
+}
+
+@test "the history of a prefix is complete across its pages, also within one revision" {
+    repeat 12000 'put app/%05.0f v'
+    ctl delete --prefix app/
+    ctl history --prefix app/ -o json | jq -r '"\(.type) \(.key)"' >all
+    { seq -f 'put app/%05.0f' 12000 && seq -f 'delete app/%05.0f' 12000; } | diff - all
 }

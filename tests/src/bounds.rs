@@ -78,8 +78,8 @@ impl Bounds<'_> {
         match op {
             "put" | "get" | "delete" | "list" | "incr" | "add" | "remove" | "conflicts"
             | "resolve" => self.of_keys(op),
-            "txn" | "history" | "diff" | "compact" | "lock" | "unlock" | "elect" | "resign"
-            | "leader" => self.of_raft(op),
+            "txn" | "history" | "prefix_history" | "diff" | "compact" | "lock" | "unlock"
+            | "elect" | "resign" | "leader" => self.of_raft(op),
             _ if op.starts_with("lease_") => self.of_raft(op),
             "scan" | "delete_range" | "transact" | "transact_fenced" | "watch_range"
             | "progress" | "member_urls" => self.of_ranges(op),

@@ -62,7 +62,9 @@ impl Node {
         Some(match request {
             _ if request.takes_consensus() => by_consensus(self),
             R::Txn(_) | R::Compact(_) | R::History(_) | R::Diff(_) => by_consensus(self),
-            R::Transact(_) | R::DeleteRange(_) | R::Scan(_) => by_consensus(self),
+            R::Transact(_) | R::DeleteRange(_) | R::Scan(_) | R::PrefixHistory(_) => {
+                by_consensus(self)
+            }
             R::MemberUrls(_) | R::PutMany(_) | R::TransactFenced(_) => by_consensus(self),
             R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
             R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_) => by_consensus(self),

@@ -149,7 +149,8 @@ impl Node {
     pub(super) fn check_consensus(&self, request: &Request) -> Result<(), Failure> {
         // A read of a past revision may name a prefix whose keys are in several modes. It returns
         // only the keys in raft mode, because the other modes keep no history.
-        let looks_back = matches!(request, Request::Diff(_) | Request::List(_));
+        let looks_back =
+            matches!(request, Request::Diff(_) | Request::List(_) | Request::PrefixHistory(_));
         for selection in selections_needing_raft(request) {
             if let Selection::Prefix(prefix) = &selection
                 && looks_back

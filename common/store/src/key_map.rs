@@ -355,7 +355,7 @@ mod tests {
                 let (from, end) = (Some(start.as_bytes()), Some(b"025".as_slice()));
                 let bounds = KeyBounds { start: from, end, is_text_only: true };
                 let within = || model.range(start.clone()..).filter(|(key, _)| key.as_str() < "025");
-                prop_assert!(map.walk(bounds, true).eq(within().rev()));
+                prop_assert!(map.walk_where(bounds, true, |_| true).eq(within().rev()));
                 let newer = map.walk_where(bounds, false, |summary| summary.modified > 99);
                 prop_assert!(newer.eq(within().filter(|(_, value)| **value > 99)));
                 let (ours, sum) = (map.summary(bounds), within().map(|row| u64::from(*row.1)).sum());

@@ -53,14 +53,17 @@ pub(crate) struct NeighbourSearch<'a> {
 impl<'a> NeighbourSearch<'a> {
     /// Searches `keys`, which the caller has already read.
     pub(crate) fn among<'k>(prefix: &'a [u8], keys: impl IntoIterator<Item = &'k Key>) -> Self {
-        let mut search =
-            Self { prefix, has_own_folder: false, in_other_folder: None, beside: None };
-        if lacks_separator(prefix) {
+        Self { prefix, has_own_folder: false, in_other_folder: None, beside: None }.and(keys)
+    }
+
+    /// Searches `keys` too.
+    pub(crate) fn and<'k>(mut self, keys: impl IntoIterator<Item = &'k Key>) -> Self {
+        if lacks_separator(self.prefix) {
             for key in keys {
-                search.add(key);
+                self.add(key);
             }
         }
-        search
+        self
     }
 
     /// Searches the current keys, as far as this user may read them.

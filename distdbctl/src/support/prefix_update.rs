@@ -13,13 +13,13 @@ use distdb_protocol::ops::bytes;
 use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::fenced::{FencedTransaction, KeyCount};
-use distdb_protocol::ops::keys::{Moment, Range};
-use distdb_protocol::ops::reply::{Difference, Item, List};
+use distdb_protocol::ops::keys::{Diff, Get, Moment, Range};
+use distdb_protocol::ops::reply::{self, Difference, Item, List};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::transaction::{
-    Assign, Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, Transacted, Transaction,
+    Assign, Comparison, PLAIN_STEPS_MAX, Step, Transacted, Transaction,
 };
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use distdb_protocol::value::Value;
@@ -33,11 +33,12 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The most keys for which one transaction can check individually that they still exist.
-///
-/// Each check takes one of the transaction's `STEPS_MAX` conditions. One condition is reserved for
-/// checking that no key was written meanwhile.
-const INDIVIDUALLY_GUARDED_MAX: usize = STEPS_MAX - 1;
+/// How many requests for single keys are sent before their answers are read. Even with the longest
+/// keys, this many fit into a socket's buffer.
+const GETS_PER_BATCH: usize = 64;
+
+/// If more than one in this many keys of a prefix are needed, a list of all is cheaper.
+const LIST_SHARE: u64 = 8;
 
 /// The bytes to reserve in a request line for two fields that the client adds when it sends it: the
 /// timeout and the idempotency id.
@@ -61,13 +62,14 @@ impl ValueWithLease {
 pub(crate) struct PrefixSnapshot {
     prefix: String,
     modes: ModeTable,
-    at: Moment,
-    /// Whether `add_binary` has added the binary keys to the snapshot.
-    has_binary: bool,
-    /// The highest `mod_revision` among the snapshot's keys. A key with a higher one was written
-    /// after the snapshot, which is how concurrent puts are detected.
+    /// Whether the snapshot covers binary keys too.
+    pub(crate) has_binary: bool,
+    /// A key with a `mod_revision` above this was written after the snapshot, which is how
+    /// concurrent puts are detected.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, ValueWithLease>,
+    /// How many keys `settings` leaves out, because they have not changed; see `read_changed`.
+    unchanged: u64,
 }
 
 impl PrefixSnapshot {
@@ -76,37 +78,66 @@ impl PrefixSnapshot {
         prefix: &str,
         at: Option<Moment>,
     ) -> Result<Self, CliError> {
-        let modes = modes(client)?;
-        if !modes.may_have(prefix, Mode::Raft) {
-            return Err(needs_raft(prefix, modes.mode_of(prefix)));
-        }
+        let modes = raft_modes(client, prefix)?;
         let at = at.map_or_else(|| latest(client, prefix).map(Moment::Revision), Ok)?;
-        let mut revision = 0;
-        let mut settings = BTreeMap::new();
-        for item in items_at(client, prefix, at, &modes)? {
-            revision = revision.max(item.mod_revision);
-            settings.insert(item.key.clone(), ValueWithLease::of(&item)?);
+        let items = items_at(client, prefix, at, &modes)?;
+        Self::of(prefix, modes, items)
+    }
+
+    fn of(prefix: &str, modes: ModeTable, items: Vec<Item>) -> Result<Self, CliError> {
+        let revision = items.iter().map(|item| item.mod_revision).max().unwrap_or(0);
+        let settings = items.iter().map(|item| Ok((item.key.clone(), ValueWithLease::of(item)?)));
+        let settings = settings.collect::<Result<_, CliError>>()?;
+        let prefix = prefix.to_owned();
+        Ok(Self { prefix, modes, has_binary: false, revision, settings, unchanged: 0 })
+    }
+
+    /// Reads the keys that were written or deleted since `at`, as they were then and as they are
+    /// now, including binary keys. It costs as much as these keys, however many others the prefix
+    /// has, unless a binary key was deleted.
+    pub(crate) fn read_changed(
+        client: &mut CliNodeClient,
+        prefix: &str,
+        at: Moment,
+    ) -> Result<(Self, Self), CliError> {
+        let modes = raft_modes(client, prefix)?;
+        let now = count_at(client, prefix, None)?;
+        let from = match at {
+            Moment::Revision(revision) => revision,
+            Moment::UnixMs(_) => count_at(client, prefix, Some(at))?.revision.min(now.revision),
+        };
+        let at = Moment::Revision(from);
+        let mut keys = differing_keys(client, prefix, from, now.revision)?;
+        let then = count_at(client, prefix, Some(at))?;
+        let has_binary = then.binary + now.binary > 0;
+        let span =
+            if has_binary { Span::prefix(prefix).with_binary() } else { Span::prefix(prefix) };
+        // A diff lacks binary keys, and keys that got their old values again, perhaps with new leases.
+        let mut written = binary_keys::scan(span, Some(Moment::Revision(now.revision)));
+        written.min_mod_revision = from + 1;
+        let written = scan_items(client, written)?;
+        keys.extend(written.iter().map(|item| item.key.clone()));
+        keys.retain(|key| modes.mode_of(key.as_str()) == Mode::Raft);
+        let mut old = if keys.len() as u64 > now.text / LIST_SHARE {
+            items_at(client, prefix, at, &modes)?
+        } else {
+            items_of(client, keys.iter().filter(|key| !key.is_binary()), at)?
+        };
+        old.retain(|item| keys.contains(&item.key));
+        old.extend(items_of(client, keys.iter().filter(|key| key.is_binary()), at)?);
+        let unchanged_binary = now.binary.saturating_sub(count_binary(&written));
+        if then.binary > unchanged_binary + count_binary(&old) {
+            old.extend(deleted_binary_items(client, prefix, at, Moment::Revision(now.revision))?);
         }
-        Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
+        let unchanged = (now.text + now.binary).saturating_sub(written.len() as u64);
+        let written = Self::of(prefix, modes.clone(), written)?;
+        let written = Self { revision: now.revision, unchanged, has_binary, ..written };
+        Ok((Self::of(prefix, modes, old)?, written))
     }
 
-    /// Whether the prefix had binary (non-text) keys when the snapshot was taken. `read` leaves
-    /// such keys out of the snapshot.
-    pub(crate) fn omits_any(&self, client: &mut CliNodeClient) -> Result<bool, CliError> {
-        binary_keys::has_any(client, &self.prefix, Some(self.at))
-    }
-
-    /// Reads the binary keys under the prefix, and adds them to the snapshot. `read` skips such
-    /// keys.
-    pub(crate) fn add_binary(&mut self, client: &mut CliNodeClient) -> Result<(), CliError> {
-        self.has_binary = true;
-        binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
-            for item in items {
-                self.revision = self.revision.max(item.mod_revision);
-                self.settings.insert(item.key.clone(), ValueWithLease::of(&item)?);
-            }
-            Ok(())
-        })
+    /// How many keys the prefix has.
+    pub(crate) fn key_count(&self) -> u64 {
+        self.settings.len() as u64 + self.unchanged
     }
 
     /// Changes the keys with the prefix to `wanted` in one transaction, and prints the differences.
@@ -178,23 +209,16 @@ impl PrefixSnapshot {
     /// Adds conditions to `transaction`, so that it fails if a key under the prefix has changed
     /// since this snapshot.
     ///
-    /// One condition on the keys' revisions detects puts. Deletions are detected by checking that
-    /// each key still exists. If there are too many keys for that, the number of keys is compared
-    /// instead.
+    /// One condition on the keys' revisions detects puts. If there was no put, a deletion shows in
+    /// the number of keys.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
         let all = if self.has_binary { all.with_binary() } else { all };
         let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
         transaction.compares.push(no_put);
-        if self.settings.len() > INDIVIDUALLY_GUARDED_MAX {
-            let mut counted = FencedTransaction::new(transaction);
-            counted.counts.push(KeyCount::new(all, self.settings.len() as u64));
-            return Request::TransactFenced(counted);
-        }
-        let exists =
-            |key: &Key| Comparison::new(key.clone().into(), Relation::Greater, Target::Version(0));
-        transaction.compares.extend(self.settings.keys().map(exists));
-        Request::Transact(transaction)
+        let mut counted = FencedTransaction::new(transaction);
+        counted.counts.push(KeyCount::new(all, self.key_count()));
+        Request::TransactFenced(counted)
     }
 
     fn step(&self, key: &Key, wanted: Option<&ValueWithLease>) -> Step {
@@ -220,9 +244,100 @@ fn too_large(size: usize, unit: &str, limit: usize) -> CliError {
 /// Returns the cluster's current revision in raft mode, from a count-only scan of `prefix`. The
 /// scan works even if some keys under `prefix` use another replication mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
-    let mut scan = Scan::new(Span::prefix(prefix));
+    count_at(client, prefix, None).map(|counts| counts.revision)
+}
+
+/// How many text keys and binary keys had a prefix at a revision.
+struct KeyCounts {
+    revision: u64,
+    text: u64,
+    binary: u64,
+}
+fn count_at(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    at: Option<Moment>,
+) -> Result<KeyCounts, CliError> {
+    let mut scan = binary_keys::scan(Span::prefix(prefix), at);
     scan.count_only = true;
-    client.call::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
+    let page: Page = client.call(&Request::Scan(scan))?;
+    let (revision, text) = page.revision.zip(page.count).ok_or_else(decode::contradictory)?;
+    Ok(KeyCounts { revision, text, binary: page.omitted.unwrap_or(0) })
+}
+
+fn count_binary(items: &[Item]) -> u64 {
+    items.iter().filter(|item| item.key.is_binary()).count() as u64
+}
+
+/// The text keys with `prefix` whose values differ between two revisions.
+fn differing_keys(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    from: u64,
+    to: u64,
+) -> Result<BTreeSet<Key>, CliError> {
+    let mut keys = BTreeSet::new();
+    let diff = Diff { prefix: prefix.to_owned(), to: Some(to), ..Diff::new(from) };
+    client.pages(Request::Diff(diff), |_, page: reply::Diff| {
+        keys.extend(page.items.into_iter().map(|difference| difference.key));
+        Ok(())
+    })?;
+    Ok(keys)
+}
+
+/// The binary keys with `prefix` that existed `then`, but not `now`. It reads all keys twice.
+fn deleted_binary_items(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    then: Moment,
+    now: Moment,
+) -> Result<Vec<Item>, CliError> {
+    let mut deleted = BTreeMap::new();
+    binary_keys::pages(client, prefix, Some(then), |items| {
+        deleted.extend(items.into_iter().map(|item| (item.key.clone(), item)));
+        Ok(())
+    })?;
+    binary_keys::pages(client, prefix, Some(now), |items| {
+        for item in items {
+            deleted.remove(&item.key);
+        }
+        Ok(())
+    })?;
+    Ok(deleted.into_values().collect())
+}
+
+pub(crate) fn scan_items(client: &mut CliNodeClient, scan: Scan) -> Result<Vec<Item>, CliError> {
+    let mut items = Vec::new();
+    client.pages(Request::Scan(scan), |_, page: Page| {
+        items.extend(page.items);
+        Ok(())
+    })?;
+    Ok(items)
+}
+
+/// Reads those of `keys` that existed at `at`.
+fn items_of<'a>(
+    client: &mut CliNodeClient,
+    keys: impl Iterator<Item = &'a Key>,
+    at: Moment,
+) -> Result<Vec<Item>, CliError> {
+    let get = |key: &Key| Request::Get(Get { at: Some(at), ..Get::new(key.clone()) });
+    let mut items = Vec::new();
+    for gets in Vec::from_iter(keys.map(get)).chunks(GETS_PER_BATCH) {
+        for line in client.call_all(gets)? {
+            items.extend(decode::result::<reply::Get>(&line)?.item);
+        }
+    }
+    Ok(items)
+}
+
+/// Reads the mode table. Fails if no key with `prefix` can be in raft mode.
+pub(crate) fn raft_modes(client: &mut CliNodeClient, prefix: &str) -> Result<ModeTable, CliError> {
+    let modes = modes(client)?;
+    if !modes.may_have(prefix, Mode::Raft) {
+        return Err(needs_raft(prefix, modes.mode_of(prefix)));
+    }
+    Ok(modes)
 }
 
 /// Lists the keys with `prefix` as they were at the revision or time `at`. Omits keys that are not

@@ -3,7 +3,7 @@
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::{Compare, Relation, Target};
-use distdb_protocol::ops::keys::{Compact, Diff, History, Incr, Put, Range};
+use distdb_protocol::ops::keys::{Compact, Diff, History, Incr, PrefixHistory, Put, Range};
 use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Sharing, Unlock,
 };
@@ -26,6 +26,10 @@ impl Bounds<'_> {
             "history" => {
                 let limit = self.maybe_number();
                 Request::History(History { limit, read, ..History::new(name) })
+            }
+            "prefix_history" => {
+                let limit = self.maybe_number();
+                Request::PrefixHistory(PrefixHistory { limit, read, ..PrefixHistory::new(prefix) })
             }
             "diff" => {
                 let from = self.number();

@@ -52,7 +52,7 @@ fn is_about_keys(answer: &Answer) -> bool {
     match reply {
         Reply::Put(_) | Reply::Get(_) | Reply::Delete(_) | Reply::List(_) => true,
         Reply::Count(_) | Reply::Conflicts(_) | Reply::Txn(_) | Reply::Compacted(_) => true,
-        Reply::History(_) | Reply::Diff(_) | Reply::Holder(_) => true,
+        Reply::History(_) | Reply::PrefixHistory(_) | Reply::Diff(_) | Reply::Holder(_) => true,
         Reply::Lease(_) | Reply::Leases(_) | Reply::Revoked(_) => true,
         Reply::Page(_) | Reply::Transacted(_) | Reply::RangeDeleted(_) => true,
         Reply::Progressed(_) | Reply::UrlsSet(_) | Reply::MemberList(_) => false,

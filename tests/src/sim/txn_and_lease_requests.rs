@@ -9,7 +9,7 @@ use std::time::Duration;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
-use distdb_protocol::ops::keys::{Compact, Diff, Get, History, Incr, Moment, Put};
+use distdb_protocol::ops::keys::{Compact, Diff, Get, History, Incr, Moment, PrefixHistory, Put};
 use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, Lock, NamedLease, Sharing, Unlock,
 };
@@ -186,6 +186,10 @@ impl World {
             0 => {
                 let revision = self.dice.below(300) as u64;
                 Request::Get(Get { at: Some(Moment::Revision(revision)), ..Get::new(key) })
+            }
+            1 if key.as_str().ends_with('1') => {
+                let all = PrefixHistory::new(format!("{folder}/"));
+                Request::PrefixHistory(PrefixHistory { limit: Some(5), ..all })
             }
             1 => Request::History(History::new(key)),
             2 => {

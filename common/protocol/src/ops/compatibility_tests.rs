@@ -26,6 +26,7 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-etcd-auth.ndjson"),
     include_str!("../../tests/golden/answers-unlogged.ndjson"),
     include_str!("../../tests/golden/answers-fenced.ndjson"),
+    include_str!("../../tests/golden/answers-prefix-history.ndjson"),
 ];
 
 /// Checks that the current types can read the answers recorded from released daemons. This catches

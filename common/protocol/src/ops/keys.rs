@@ -177,6 +177,30 @@ request_struct! {
 }
 
 request_struct! {
+    /// Lists the kept changes of the text keys with a prefix, the newest first.
+    PrefixHistory(prefix: String) {
+        /// Lists only changes older than this one. To get the next page, send the previous answer's last one.
+        before: Option<ChangeId> = None,
+        /// The maximum number of changes; 0 means no limit.
+        limit: Option<u64> = None,
+        read: Option<Read> = None,
+        #[serde(skip)]
+        #[doc(hidden)]
+        visible: Visible = Visible::default(),
+    }
+}
+
+/// Names one change in the history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeId {
+    pub revision: u64,
+    pub key: Key,
+}
+
+field_via_serde!(ChangeId);
+
+request_struct! {
     /// Lists the keys that differ between the revisions `from` and `to`.
     Diff(from: u64) {
         /// Selects the keys with this prefix; if empty, all keys.

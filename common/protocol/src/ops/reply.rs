@@ -5,8 +5,8 @@ mod kv;
 mod line;
 
 pub use kv::{
-    Claimed, Compacted, Diff, Difference, History, Holder, Lease, Leases, OpDone, Revoked, TxnDone,
-    Unlocked, Version,
+    Claimed, Compacted, Diff, Difference, History, Holder, KeyVersion, Lease, Leases, OpDone,
+    PrefixHistory, Revoked, TxnDone, Unlocked, Version,
 };
 
 use serde::{Deserialize, Serialize};
@@ -155,6 +155,7 @@ pub enum Reply {
     Modes(Modes),
     Explain(Box<Explain>),
     History(History),
+    PrefixHistory(PrefixHistory),
     Diff(Diff),
     Compacted(Compacted),
     /// The result of `txn`.

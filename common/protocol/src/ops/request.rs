@@ -31,7 +31,8 @@ use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
 use crate::ops::forming::{self, Init, Secrets};
 use crate::ops::keys::{
-    Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
+    Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, PrefixHistory, Put, Range,
+    Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::placement::{self, LeaderZone, Prune, Swap};
@@ -453,6 +454,10 @@ operations! {
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]
     "history" History(History) -> reply::History: Read needs Read,
+    /// Lists the changes of the keys with a prefix, the newest first.
+    /// `{"op":"prefix_history","prefix":"app/","limit":5}`
+    #[serde(skip)]
+    "prefix_history" PrefixHistory(PrefixHistory) -> reply::PrefixHistory: Read needs ReadSome,
     /// Lists the keys that differ between two revisions.
     /// `{"op":"diff","from":1}`
     #[serde(skip)]

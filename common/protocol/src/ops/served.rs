@@ -17,7 +17,8 @@ use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
 use crate::ops::forming::{Init, Secrets};
 use crate::ops::keys::{
-    Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
+    Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, PrefixHistory, Put, Range,
+    Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::placement::{LeaderZone, Prune, Swap};
@@ -129,6 +130,7 @@ served! {
         Transact(&'a Transaction),
         TransactFenced(&'a FencedTransaction),
         History(&'a History),
+        PrefixHistory(&'a PrefixHistory),
         Diff(&'a Diff),
         LeaseShow(&'a LeaseShow),
         LeaseList(&'a LeaseList),

@@ -137,6 +137,7 @@ impl Request {
             }
             Self::Scan(scan) => View::of(KeyAccess::scan(scan)).in_raft(),
             Self::History(history) => reply(List).on(Read, &history.key).in_raft(),
+            Self::PrefixHistory(history) => reply(List).on(Read, Prefix(&history.prefix)).in_raft(),
             Self::Diff(diff) => reply(List).on(Read, Prefix(&diff.prefix)).in_raft(),
             Self::Conflicts(conflicts) => reply(List).on(Read, Prefix(&conflicts.prefix)),
             Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. }) => {

@@ -99,6 +99,8 @@ impl ReadExecutor {
         let cost = match &scan {
             Some(_) if sorted.is_some() => 0,
             Some(scan) => state.cost_of_scan(scan),
+            // It may have to look at every change to fill its page.
+            None if matches!(operation, Request::PrefixHistory(_)) => state.history.len() as u64,
             None => state.cost_of_accesses(operation),
         };
         let reader = ReadRecipient { request, form, header, when: out.when(), revision };

@@ -12,8 +12,9 @@ use distdb_protocol::ops::bytes::{self, ESCAPE_BYTES};
 use distdb_protocol::ops::cluster::Modes;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::forming::SecretList;
-use distdb_protocol::ops::keys::{Diff, Get, History, Moment, Range, at_most};
+use distdb_protocol::ops::keys::{Diff, Get, History, Moment, PrefixHistory, Range, at_most};
 use distdb_protocol::ops::locks::{Leader, LeaseList, LeaseShow, Sharing};
+use distdb_protocol::ops::reply::KeyVersion;
 use distdb_protocol::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use distdb_protocol::ops::request::{Request, unknown};
 use distdb_protocol::ops::scan::Scan;
@@ -24,6 +25,7 @@ use distdb_protocol::sizes::{
     ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX,
 };
 use distdb_protocol::term::Stamp;
+use distdb_store::kv::history::Event;
 use distdb_store::kv::history::compacted;
 use distdb_store::kv::page::{PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
 use distdb_store::kv::state::State;
@@ -47,6 +49,7 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         RaftReadRequest::History(History { key, from, limit, .. }) => {
             Reply::History(history_of(state, key, *from, *limit)?)
         }
+        RaftReadRequest::PrefixHistory(args) => Reply::PrefixHistory(prefix_history(state, args)),
         RaftReadRequest::Diff(args @ Diff { from, to, .. }) => {
             let from = check_revision(state, *from)?;
             let to = to.unwrap_or(state.revision);
@@ -209,21 +212,53 @@ fn history_of(
             let next = Some(event.revision);
             return Ok(reply::History { versions, more: true, next, floor });
         }
-        bytes += event.after.as_ref().map_or(0, |item| item.bytes().len());
-        bytes += event.author.actor.as_ref().map_or(0, Actor::bytes);
-        let (value, value_b64) =
-            event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
-        versions.push(Version {
-            kind: event.kind,
-            revision: event.revision,
-            value,
-            value_b64,
-            version: event.after.as_ref().map(|item| item.version),
-            by: By::of(event.author.actor.as_ref()),
-            unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
-        });
+        bytes += version_bytes(event);
+        versions.push(version_of(event));
     }
     Ok(reply::History { versions, more: false, next: None, floor })
+}
+
+fn prefix_history(state: &State, request: &PrefixHistory) -> reply::PrefixHistory {
+    let PrefixHistory { prefix, before, limit, visible, .. } = request;
+    let is_shown = |key: &Key| {
+        !key.is_binary() && key.as_str().starts_with(prefix) && visible.shows(key.as_str())
+    };
+    let floor = state.history.floor();
+    let mut page = reply::PrefixHistory { changes: Vec::new(), more: false, floor };
+    // The answer must not tell whether a hidden key has changed at some revision.
+    if before.as_ref().is_some_and(|before| !is_shown(&before.key)) {
+        return page;
+    }
+    let events = state.history.backwards(before.as_ref().map(|id| (id.revision, &id.key)));
+    let mut bytes = 0;
+    for event in events.filter(|event| is_shown(&event.key)) {
+        bytes += event.key.as_bytes().len() + version_bytes(event);
+        page.changes.push(KeyVersion { key: event.key.clone(), version: version_of(event) });
+        if page.changes.len() >= at_most(*limit).min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
+            page.more = true;
+            break;
+        }
+    }
+    page
+}
+
+fn version_bytes(event: &Event) -> usize {
+    let value = event.after.as_ref().map_or(0, |item| item.bytes().len());
+    value + event.author.actor.as_ref().map_or(0, Actor::bytes)
+}
+
+fn version_of(event: &Event) -> Version {
+    let (value, value_b64) =
+        event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
+    Version {
+        kind: event.kind,
+        revision: event.revision,
+        value,
+        value_b64,
+        version: event.after.as_ref().map(|item| item.version),
+        by: By::of(event.author.actor.as_ref()),
+        unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
+    }
 }
 
 /// The JSON overhead of one item in a `diff` reply, beyond its key and values.

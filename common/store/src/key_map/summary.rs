@@ -94,16 +94,6 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         }
     }
 
-    /// Iterates over the entries whose keys are within `bounds`, in ascending or `descending` key
-    /// order.
-    pub(crate) fn walk<'a>(
-        &'a self,
-        bounds: KeyBounds<'a>,
-        descending: bool,
-    ) -> impl Iterator<Item = (&'a Key, &'a V)> {
-        self.walk_where(bounds, descending, |_| true)
-    }
-
     /// Iterates over the entries within `bounds` whose summary (count, size and revisions) passes
     /// `is_wanted`. A subtree whose summary fails is skipped entirely, so `is_wanted` must accept
     /// every subtree that contains a wanted entry.

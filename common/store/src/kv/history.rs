@@ -340,6 +340,18 @@ impl History {
         self.since_amid(revision, 0)
     }
 
+    /// Returns the changes that are not compacted, newest first. With `before`, only those older
+    /// than that key's change at that revision; there are none if that change is compacted or unknown.
+    pub fn backwards(&self, before: Option<(u64, &Key)>) -> impl Iterator<Item = &Event> {
+        let first = self.position(self.floor);
+        let end = before.map_or(Some(self.len()), |(revision, key)| {
+            let of_revision = Some(self.position(revision)).filter(|at| *at < self.len())?;
+            self.position_among(of_revision, key, revision)
+        });
+        let events = self.events.focus().narrow(first..end.unwrap_or(0).max(first));
+        events.into_iter().rev().inspect(|_| crate::work_counter::add(1))
+    }
+
     /// Returns the changes after `revision` that are still in memory, even if they are compacted.
     pub(crate) fn unswept_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
         self.events.focus().narrow(self.position(revision + 1)..).into_iter()

@@ -12,7 +12,7 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use crate::cmd::config::apply::file::ConfigFileFormat;
 use crate::support::operands::RequiredPrefix;
 use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
-use crate::support::{prefix_checks, readable};
+use crate::support::{binary_keys, prefix_checks, readable};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -86,7 +86,7 @@ pub(crate) fn apply(
     } else {
         readable::note_if_partly_hidden(client, &prefix, output);
     }
-    if args.prune && now.omits_any(client)? {
+    if args.prune && binary_keys::has_any(client, &prefix, None)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }
     let mut wanted = if args.prune { BTreeMap::new() } else { now.settings.clone() };

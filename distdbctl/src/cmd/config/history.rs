@@ -2,7 +2,6 @@
 
 mod key_tail;
 pub(crate) mod log;
-mod prefix_tail;
 
 use std::ffi::OsString;
 use std::time::{Duration, UNIX_EPOCH};

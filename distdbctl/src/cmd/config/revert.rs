@@ -116,19 +116,14 @@ fn revert_prefix(
         let error = CliError::usage("an empty --prefix would revert every key");
         return Err(error.with_hint("name a prefix, such as app/"));
     }
-    let mut then = PrefixSnapshot::read(client, prefix, Some(at))?;
-    let mut now = PrefixSnapshot::read(client, prefix, None)?;
-    // `PrefixSnapshot::read` omits binary (non-text) keys. Add them if there are any:
-    // `delete --prefix` deletes binary keys too, and `revert` must be able to undo that.
-    if then.omits_any(client)? || now.omits_any(client)? {
-        then.add_binary(client)?;
-        now.add_binary(client)?;
+    let (then, now) = PrefixSnapshot::read_changed(client, prefix, at)?;
+    if now.has_binary {
         output.escape_controls();
     }
     readable::require_readable(client, prefix)?;
     let keys = then.settings.keys().chain(now.settings.keys());
-    NeighbourSearch::among(prefix.as_bytes(), keys).refuse_neighbour()?;
-    if then.settings.is_empty() && now.settings.is_empty() {
+    NeighbourSearch::at_node(client, prefix.as_bytes(), None)?.and(keys).refuse_neighbour()?;
+    if then.key_count() == 0 && now.key_count() == 0 {
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
         return Err(Failure::new(ErrorCode::NotFound, message).into());
     }

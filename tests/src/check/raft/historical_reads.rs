@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes::join;
-use distdb_protocol::ops::keys::{Diff, Get, History, Moment};
+use distdb_protocol::ops::keys::{Diff, Get, History, Moment, PrefixHistory};
 use distdb_protocol::ops::reply::{Item, Reply, Version};
 use distdb_protocol::ops::request::Request;
 
@@ -33,6 +33,17 @@ pub(super) fn judge(
             let versions = versions.collect::<Result<Vec<_>, String>>()?;
             let upto = told.next.map_or(state, |next| next - 1);
             compare(versions, ledger.versions(key, told.floor, upto))
+        }
+        (Request::PrefixHistory(PrefixHistory { prefix, .. }), Reply::PrefixHistory(told)) => {
+            let all = ledger.changes(told.floor, state);
+            let all = all.filter(|change| change.key.as_str().starts_with(prefix));
+            let mut expected = Vec::from_iter(all.map(|change| (change.revision, &change.key)));
+            expected.reverse();
+            if told.more {
+                expected.truncate(told.changes.len());
+            }
+            let told = told.changes.iter().map(|change| (change.version.revision, &change.key));
+            compare(told.collect(), expected)
         }
         (Request::Diff(Diff { prefix, from, .. }), Reply::Diff(told)) => {
             let [before, after] = [*from, told.to]

@@ -44,6 +44,24 @@ pub struct Version {
     pub unix_ms: Option<u64>,
 }
 
+/// The kept changes of the keys with a prefix, the newest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixHistory {
+    pub changes: Vec<KeyVersion>,
+    /// Whether this page is full, so that there may be earlier changes.
+    pub more: bool,
+    /// The compaction revision: the oldest revision that the history still has.
+    pub floor: u64,
+}
+
+/// A change, with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyVersion {
+    pub key: Key,
+    #[serde(flatten)]
+    pub version: Version,
+}
+
 /// The keys that differ between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diff {

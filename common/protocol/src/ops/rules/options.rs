@@ -7,7 +7,7 @@ use crate::ops::acks::Acks;
 use crate::ops::backup::Backup;
 use crate::ops::etcd_auth::AuthQuery;
 use crate::ops::keys::{
-    Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Read, Resolve,
+    Conflicts, Delete, Diff, Element, Get, History, Incr, PrefixHistory, Put, Range, Read, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseList};
 use crate::ops::request::Request;
@@ -53,6 +53,9 @@ macro_rules! options {
                     }
                     R::Diff(Diff { read, visible, start, .. }) => {
                         some!($name: read, visible, start)
+                    }
+                    R::PrefixHistory(PrefixHistory { read, visible, .. }) => {
+                        some!($name: read, visible)
                     }
                     R::Conflicts(Conflicts { context, visible, start, .. }) => {
                         some!($name: context, visible, start)

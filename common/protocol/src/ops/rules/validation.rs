@@ -55,6 +55,7 @@ impl Request {
             | R::WatchRange(WatchRange { progress, .. }) => check_progress(*progress),
             R::Incr(_) | R::Add(_) | R::Remove(_) | R::Resolve(_) | R::DeleteRange(_) | R::Get(_)
             | R::List(_) | R::Scan(_) | R::Diff(_) | R::Conflicts(_) | R::History(_)
+            | R::PrefixHistory(_)
             | R::Compact(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) | R::LeaseShow(_)
             | R::LeaseKeepAliveUnlogged(_) | R::EtcdAuth(_) | R::EtcdAuthChange(_)
             | R::OfEtcdUser(_) | R::Init(_)

@@ -17,18 +17,20 @@ impl State {
         span: &'a Span,
         revision: Option<u64>,
     ) -> impl Iterator<Item = KeyRow<'a>> {
-        self.walk(span, revision, None, false)
+        self.walk(span, revision, None, false, 0)
     }
 
     /// Iterates over the keys in the range `span`, as of `revision` (`None` for the current state).
     /// `from` narrows the range: ascending, the keys start at `from` inclusive; descending, they
-    /// start just below it.
+    /// start just below it. Keys that were last written before the revision `written_from` may be
+    /// left out, and cost nothing.
     pub(super) fn walk<'a>(
         &'a self,
         span: &'a Span,
         revision: Option<u64>,
         from: Option<&'a [u8]>,
         descending: bool,
+        written_from: u64,
     ) -> Box<dyn Iterator<Item = KeyRow<'a>> + 'a> {
         let then = move |key: &'a Key| Some((key, self.held_at(key, revision)?));
         let bounds = match bounds_of(span) {
@@ -38,7 +40,8 @@ impl State {
             }
             Ok(all) => KeyBounds { start: all.start.max(from), ..all },
         };
-        let existing = self.store.items().walk(bounds, descending);
+        let is_recent = move |summary: KeyMapSubtreeSummary| summary.modified >= written_from;
+        let existing = self.store.items().walk_where(bounds, descending, is_recent);
         let Some(revision) = revision else { return Box::new(existing) };
         let is_later = move |summary: KeyMapSubtreeSummary| summary.modified > revision;
         let deleted = self.history.deletions().walk_where(bounds, descending, is_later);

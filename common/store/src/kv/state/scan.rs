@@ -166,7 +166,8 @@ impl State {
         if budget.looks.is_some() {
             budget.look_at(count.unwrap_or_else(|| self.looks_of_rest(scan)))?;
         }
-        let passing = self.visible(scan).filter(|row| passes(scan, last, *row));
+        let recent = self.visible_from(scan, scan.min_mod_revision);
+        let passing = recent.filter(|row| passes(scan, last, *row));
         let rows = if scan.sort == Sort::Key || scan.count_only {
             fill_page(scan, passing, budget)
         } else {
@@ -186,10 +187,19 @@ impl State {
     /// Returns the rows of `scan` that the access rules let its user see. If the scan is sorted by
     /// key, this starts at `scan.after`, the last key of the previous page.
     fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = KeyRow<'a>> {
+        self.visible_from(scan, 0)
+    }
+
+    /// Like [`Self::visible`], but may leave out the keys last written before `revision`.
+    fn visible_from<'a>(
+        &'a self,
+        scan: &'a Scan,
+        revision: u64,
+    ) -> impl Iterator<Item = KeyRow<'a>> {
         let is_by_key = scan.sort == Sort::Key;
         let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_bytes);
         let descending = is_by_key && scan.descending;
-        self.walk(&scan.span, scan.revision, from, descending)
+        self.walk(&scan.span, scan.revision, from, descending, revision)
             .take_while(move |(key, _)| descending || scan.visible.reaches(key.as_str()))
             .filter(|(key, _)| scan.visible.shows(key.as_str()))
     }

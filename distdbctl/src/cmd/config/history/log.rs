@@ -9,16 +9,16 @@ use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, ModeTable};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::keys::{self, Get, Moment, Range};
+use distdb_protocol::ops::keys::{self, ChangeId, Get, Moment};
 use distdb_protocol::ops::range_watch::WatchRange;
-use distdb_protocol::ops::reply::{self, Item, Version};
+use distdb_protocol::ops::reply::{self, Item, KeyVersion, Version};
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::scan::{Page, Scan, Sort};
+use distdb_protocol::ops::scan::Sort;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 use serde::Serialize;
 
-use crate::cmd::config::history::{HistoryArgs, cells, key_tail, prefix_tail};
+use crate::cmd::config::history::{HistoryArgs, cells, key_tail};
 use crate::support::{binary_keys, operands, prefix_update, readable};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
@@ -29,11 +29,6 @@ use crate::term::output::CliOutputStreams;
 /// How many times a read at the oldest retained revision is tried. It can fail repeatedly, because
 /// in a busy cluster compaction may delete that revision before the read arrives.
 const ATTEMPTS_MAX: usize = 10;
-
-/// `history --prefix --limit N` estimates the revision at which the last N changes begin, and reads
-/// the history from there. If that yields fewer than N, it tries again, aiming for 4 × N and then
-/// 32 × N changes. The estimate can fall short if a transaction has written a key more than once.
-const ESTIMATE_MARGINS: [u64; 3] = [1, 4, 32];
 
 /// How often the node reports its progress on the watch that `history --prefix` uses to replay
 /// changes. Such a report tells the client that no more past changes will come.
@@ -67,10 +62,13 @@ pub(crate) fn print(
         None => {
             let prefix = operands::prefix(args.prefix.as_deref())?;
             let (floor, rows) = rows_of_prefix(client, &prefix, limit)?;
+            // Counting the keys of a past revision costs as much as the changes since.
+            let oldest = rows.first().filter(|_| rows.len() == limit);
+            let since = oldest.map_or(0, |row| row.version.revision).max(floor);
             binary_keys::note_omitted(
                 client,
                 &Span::prefix(&prefix),
-                &[Some(Moment::Revision(floor)), None],
+                &[Some(Moment::Revision(since)), None],
                 output,
             );
             readable::note_if_partly_hidden(client, &prefix, output);
@@ -137,51 +135,55 @@ fn rows_of_prefix(
     prefix: &str,
     limit: usize,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
-    let modes = prefix_update::modes(client)?;
-    if !modes.may_have(prefix, Mode::Raft) {
-        return Err(prefix_update::needs_raft(prefix, modes.mode_of(prefix)));
-    }
-    if limit < usize::MAX
-        && let Some((floor, events)) = replay_tail(client, prefix, limit)?
-    {
-        return Ok((floor, rows_of_events(client, events)?));
-    }
+    let modes = prefix_update::raft_modes(client, prefix)?;
+    let changes = match last_changes(client, prefix, limit) {
+        Ok((floor, changes)) if changes.len() == limit => return Ok((floor, changes)),
+        Ok((_, changes)) => Some(changes),
+        // A daemon of release 0.7.0.
+        Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => None,
+        Err(error) => return Err(error),
+    };
     let (first, items) = at_oldest(1, |at| newest_items(client, prefix, at, &modes, limit))?;
-    let last = prefix_update::latest(client, prefix)?;
     let older = items.into_iter().filter(|item| item.mod_revision < first);
     let mut rows = Vec::from_iter(
         older.map(|item| HistoryRow { key: Some(item.key.clone()), version: last_put(item) }),
     );
     rows.sort_by_key(|row| row.version.revision);
+    if let Some(changes) = changes {
+        rows.extend(changes.into_iter().filter(|row| row.version.revision >= first));
+        return Ok((first, rows));
+    }
+    let last = prefix_update::latest(client, prefix)?;
     let (floor, events) = replay_events(client.another(), prefix, (first, last), limit)?;
     rows.extend(rows_of_events(client, events)?);
     Ok((floor, rows))
 }
 
-/// The fast path of `history --prefix --limit`: replays only the recent history. Returns the oldest
-/// retained revision and the last `limit` changes, or `None` if the caller must replay the whole
-/// history to find that many.
-fn replay_tail(
+/// Returns the oldest retained revision, and the last `limit` retained changes with `prefix`.
+fn last_changes(
     client: &mut CliNodeClient,
     prefix: &str,
     limit: usize,
-) -> Result<Option<(u64, Vec<WatchEvent>)>, CliError> {
-    let one_key =
-        Range { prefix: prefix.to_owned(), limit: Some(1), keys_only: true, ..Range::new() };
-    let list_at = |at| Request::List(Range { at: Some(at), ..one_key.clone() });
-    let (first, _) = at_oldest(1, |at| client.call::<reply::List>(&list_at(at)))?;
-    let last = prefix_update::latest(client, prefix)?;
-    for margin in ESTIMATE_MARGINS {
-        let wanted = (limit as u64).saturating_mul(margin);
-        let Some(start) = prefix_tail::estimate_start(client, prefix, first..=last, wanted) else {
-            break;
-        };
-        let (_, events) = replay_events(client.another(), prefix, (start, last), limit)?;
-        if events.len() == limit {
-            return Ok(Some((first, events)));
+) -> Result<(u64, Vec<HistoryRow>), CliError> {
+    let mut request = keys::PrefixHistory::new(prefix.to_owned());
+    let mut rows = Vec::new();
+    loop {
+        request.limit = Some((limit - rows.len()).max(1) as u64);
+        let page: reply::PrefixHistory = client.call(&Request::PrefixHistory(request.clone()))?;
+        request.before = page
+            .changes
+            .last()
+            .map(|change| ChangeId { revision: change.version.revision, key: change.key.clone() });
+        rows.extend(page.changes.into_iter().map(|KeyVersion { key, version }| HistoryRow {
+            key: Some(key),
+            version: Version { version: None, ..version },
+        }));
+        if !page.more || rows.len() >= limit {
+            rows.truncate(limit);
+            rows.reverse();
+            return Ok((page.floor, rows));
         }
     }
-    Ok(None)
 }
 
 /// Returns at least the `limit` most recently written keys with `prefix`, as of the revision or
@@ -202,7 +204,7 @@ fn newest_items(
     scan.sort = Sort::Mod;
     // Request at least one key, because a scan treats the limit 0 as unlimited.
     scan.limit = limit.max(1) as u64;
-    let mut items = scan_items(client, scan.clone())?;
+    let mut items = prefix_update::scan_items(client, scan.clone())?;
     if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
         // The scan's limit may have split the keys that were written together in the revision
         // `oldest`. It then kept those that sort first, but `history` must show those that sort
@@ -212,7 +214,7 @@ fn newest_items(
         scan.min_mod_revision = oldest;
         scan.max_mod_revision = oldest;
         scan.limit -= items.len() as u64;
-        items.extend(scan_items(client, scan)?);
+        items.extend(prefix_update::scan_items(client, scan)?);
     }
     // The scan may have returned keys that are no longer in raft mode, which `history` doesn't
     // show. Just filtering them out could leave fewer than `limit` keys. So fall back to reading
@@ -221,15 +223,6 @@ fn newest_items(
         return prefix_update::items_at(client, prefix, at, modes);
     }
     items.sort_by(|one, other| one.key.cmp(&other.key));
-    Ok(items)
-}
-
-fn scan_items(client: &mut CliNodeClient, scan: Scan) -> Result<Vec<Item>, CliError> {
-    let mut items = Vec::new();
-    client.pages(Request::Scan(scan), |_, page: Page| {
-        items.extend(page.items);
-        Ok(())
-    })?;
     Ok(items)
 }
 

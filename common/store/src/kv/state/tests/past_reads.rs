@@ -40,7 +40,7 @@ fn assert_finds(state: &State, revision: u64, then: &Store) {
     let at = Some(revision);
     let span = if revision.is_multiple_of(2) { span.with_binary() } else { span };
     let expected: Vec<_> = then.iter().filter(|(key, _)| span.has(key)).collect();
-    assert!(state.walk(&span, at, None, true).eq(expected.iter().rev().copied()));
+    assert!(state.walk(&span, at, None, true, 0).eq(expected.iter().rev().copied()));
     assert_eq!(state.count(&span, at), expected.len() as u64);
     let changed: Vec<_> = state.changed_after(&span, revision).collect();
     for key in [7, 19, 150].map(key) {

@@ -173,3 +173,36 @@ fn completed(state: &State, mut scan: Scan, first: Page) -> Page {
 fn names(page: &Page) -> String {
     page.items.iter().map(|item| item.key.as_str()).collect::<Vec<_>>().join(" ")
 }
+
+#[test]
+fn a_scan_of_recently_written_keys_visits_few_others() {
+    let mut state = filled(20_000, 1);
+    let written = state.revision + 1;
+    execute(&mut state, r#"{"op":"put","key":"k77","value":"new"}"#);
+    execute(&mut state, r#"{"op":"delete","key":"k77"}"#);
+    let mut scan = Scan::new(Span::prefix("k"));
+    scan.revision = Some(written);
+    scan.min_mod_revision = written;
+    let visited = crate::work_counter::of(|| {
+        assert_eq!(names(&state.scan(&scan).expect("it is kept")), "k77");
+    });
+    assert!(visited < 1_000, "{visited}");
+}
+
+#[test]
+fn the_history_is_walked_backwards_from_any_change() {
+    let mut state = filled(20_000, 1);
+    execute(&mut state, r#"{"op":"delete","prefix":"k1999"}"#);
+    let history = &state.history;
+    let ids = |before| history.backwards(before).map(|event| (event.revision, &event.key));
+    let mut expected = Vec::from_iter(history.since(1).map(|event| (event.revision, &event.key)));
+    expected.reverse();
+    assert!(ids(None).eq(expected.iter().copied()));
+    for (at, id) in expected.iter().enumerate().take(20) {
+        let visited = crate::work_counter::of(|| {
+            assert!(ids(Some(*id)).take(5).eq(expected[at + 1..][..5].iter().copied()));
+        });
+        assert!(visited < 10, "{visited}");
+    }
+    assert_eq!(ids(Some((state.revision + 1, expected[0].1))).count(), 0);
+}
