@@ -3,7 +3,8 @@
 //! the generator's CPU time change the result.
 //!
 //! `put_load distdb|valkey SOCKET CLIENTS SECONDS` prints the puts per second, and its own CPU time
-//! per put in microseconds. Each client has its own connection, and one put in flight.
+//! per put in microseconds. Each client has its own connection, and one put in flight. A put to
+//! distdb has a request id, as those of real clients do.
 
 #![expect(clippy::print_stdout, reason = "a program for scripts")]
 
@@ -30,7 +31,8 @@ impl Store {
     /// A put that is answered once the store and one of its replicas have it.
     fn request(self, key: &str, value: &str) -> String {
         match self {
-            Self::Distdb => format!("{{\"op\":\"put\",\"key\":\"{key}\",\"value\":\"{value}\"}}\n"),
+            // Each client ends this with its request id.
+            Self::Distdb => format!("{{\"op\":\"put\",\"key\":\"{key}\",\"value\":\"{value}\""),
             Self::Valkey => {
                 valkey_command(&["SET", key, value]) + &valkey_command(&["WAIT", "1", "0"])
             }
@@ -57,6 +59,28 @@ struct Client {
     socket: UnixStream,
     /// The part of the current answer that has arrived.
     reply: Vec<u8>,
+    /// The start of this client's request ids.
+    id: String,
+    puts: u64,
+}
+
+impl Client {
+    fn new(socket: &str, number: usize) -> io::Result<Self> {
+        let process = std::process::id();
+        let id = format!(",\"request\":{{\"client\":\"{number:016x}{process:016x}\",\"seq\":");
+        Ok(Self { socket: UnixStream::connect(socket)?, reply: Vec::new(), id, puts: 0 })
+    }
+
+    /// Sends `request`, which is put together in `line`.
+    fn send(&mut self, store: Store, request: &[u8], line: &mut Vec<u8>) -> io::Result<()> {
+        line.clear();
+        line.extend_from_slice(request);
+        if let Store::Distdb = store {
+            self.puts += 1;
+            writeln!(line, "{}{}}}}}", self.id, self.puts)?;
+        }
+        self.socket.write_all(line)
+    }
 }
 
 fn main() -> io::Result<()> {
@@ -70,7 +94,7 @@ fn main() -> io::Result<()> {
     };
     let count: usize = clients.parse().map_err(|_| usage())?;
     let duration = Duration::from_secs_f64(seconds.parse().map_err(|_| usage())?);
-    let connect = |_| Ok(Client { socket: UnixStream::connect(socket)?, reply: Vec::new() });
+    let connect = |number| Client::new(socket, number);
     let mut clients = (0..count).map(connect).collect::<io::Result<Vec<_>>>()?;
 
     let cpu_before = cpu_time()?;
@@ -89,10 +113,11 @@ fn put_until(store: Store, clients: &mut [Client], end: Instant) -> io::Result<u
     let requests: Vec<_> = requests.collect();
     let mut requests = requests.iter().map(String::as_bytes).cycle();
     let mut next_request = || requests.next().expect("a cycle never ends");
+    let mut line = Vec::new();
     let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
     for (index, client) in (0..).zip(clients.iter_mut()) {
         epoll.add(&client.socket, EpollEvent::new(EpollFlags::EPOLLIN, index))?;
-        client.socket.write_all(next_request())?;
+        client.send(store, next_request(), &mut line)?;
     }
     let mut events = vec![EpollEvent::empty(); clients.len()];
     let mut buffer = [0; 4096];
@@ -112,7 +137,7 @@ fn put_until(store: Store, clients: &mut [Client], end: Instant) -> io::Result<u
             if store.is_complete(&client.reply)? {
                 puts += 1;
                 client.reply.clear();
-                client.socket.write_all(next_request())?;
+                client.send(store, next_request(), &mut line)?;
             }
         }
     }
