@@ -181,8 +181,8 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_ELECTION_TIMEOUT", value_name = "DURATION", default_value = "1s", value_parser = short_duration::<50>)]
     pub(crate) election_timeout: Duration,
 
-    /// Write a snapshot after this many log entries, or after 32 MiB of log. With more than 16 MiB
-    /// of data, wait until the log is as large as the data, or has 16 times as many entries.
+    /// Write a snapshot after this many writes, or after 32 MiB of log. With more than 16 MiB
+    /// of data, wait until the log is as large as the data, or has 16 times as many writes.
     /// While a voter is down, snapshots can come earlier
     #[arg(long, env = "DISTDB_SNAPSHOT_EVERY", value_name = "N", default_value = "100000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_every: u64,

@@ -131,6 +131,13 @@ impl Raft {
         Some(self.log.last().index.0 - progress.match_index().0)
     }
 
+    /// Like [`Self::lag_of`], but counts each put of a batch, as far as the log is in memory.
+    pub(crate) fn writes_lacked_by(&self, member: NodeId) -> Option<u64> {
+        let entries = self.lag_of(member)?;
+        let held = Index(self.log.last().index.0.saturating_sub(entries));
+        Some(entries.max(self.log.writes_after(held)))
+    }
+
     /// Whether this node, as leader, has found within the last hour that `member` had lost entries
     /// which it had acknowledged.
     pub fn has_fallen_back(&self, now: Time, member: NodeId) -> bool {

@@ -78,6 +78,8 @@ pub(super) struct SnapshotTracker {
     due_since: Option<Time>,
     /// The size of the commands and configurations that were applied since the last snapshot.
     pub(super) applied_bytes: u64,
+    /// How many more writes than entries were applied since the last snapshot, because of batches.
+    pub(super) batched_writes: u64,
     /// How many snapshots causal mode has written since Raft's last snapshot.
     ///
     /// Raft and causal mode share one write-ahead log. A high count suggests that only Raft's
@@ -110,6 +112,7 @@ impl SnapshotTracker {
             is_wanted: false,
             due_since: None,
             applied_bytes: 0,
+            batched_writes: 0,
             passed: 0,
             sending: BTreeMap::new(),
         }
@@ -189,7 +192,8 @@ impl Raft {
         if is_snapshot_smaller_than_lag && behind == 0 {
             self.release_log(0);
         }
-        let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space);
+        let writes = if behind == 0 { 0 } else { behind + self.snapshots.batched_writes };
+        let is_due = is_due(self.machine.bytes, (writes, after), applied, self.free_space);
         let due_since = self.snapshots.due_since.take().unwrap_or(now);
         let is_log_too_large = is_snapshot_smaller_than_lag || self.is_log_piling_up();
         let is_needed = behind > 0 && (self.snapshots.is_wanted || is_log_too_large);
@@ -203,6 +207,7 @@ impl Raft {
         self.snapshots.writing = Some(index);
         self.snapshots.is_wanted = false;
         self.snapshots.applied_bytes = 0;
+        self.snapshots.batched_writes = 0;
         self.snapshots.bytes = self.machine.saved_bytes;
         let last = self.log.id_at(index).expect("what is applied is in the log, or its base");
         Some((last, self.configurations.at(index).clone()))

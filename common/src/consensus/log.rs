@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use distdb_protocol::term::{EntryId, Index, Stamp, Term};
+use distdb_store::kv::batch;
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::configuration::Configuration;
@@ -46,6 +47,11 @@ impl Entry {
     /// The bytes that are counted for an entry in addition to its payload.
     pub(crate) const OVERHEAD: usize = 48;
 
+    /// How many writes the entry stands for: those of a batch, or else one.
+    pub(super) fn writes(&self) -> u64 {
+        self.payload.command().map_or(1, |(_, command)| batch::len(command))
+    }
+
     /// An upper bound on the entry's size in messages and on the disk. It is also about the entry's
     /// size in memory.
     pub fn bytes(&self) -> usize {
@@ -69,6 +75,8 @@ pub struct Log {
     /// The total size in bytes of the entries that were dropped from memory. It is the byte offset
     /// of the first entry in `entries`.
     start: u64,
+    /// Like `start`, for the number of writes.
+    start_writes: u64,
     entries: VecDeque<StoredRaftEntry>,
 }
 
@@ -78,6 +86,8 @@ struct StoredRaftEntry {
     /// A running total in bytes: the size of this entry and of all earlier ones, including those
     /// dropped from memory.
     end: u64,
+    /// Like `end`, for the number of writes.
+    end_writes: u64,
 }
 
 impl Log {
@@ -112,6 +122,16 @@ impl Log {
     /// memory still count.
     pub(super) fn bytes_up_to(&self, index: Index) -> u64 {
         self.position(index.min(self.last().index)).map_or(self.start, |at| self.entries[at].end)
+    }
+
+    /// The number of writes in the entries after `index`.
+    pub(super) fn writes_after(&self, index: Index) -> u64 {
+        self.writes_up_to(self.last().index) - self.writes_up_to(index)
+    }
+
+    fn writes_up_to(&self, index: Index) -> u64 {
+        let position = self.position(index.min(self.last().index));
+        position.map_or(self.start_writes, |at| self.entries[at].end_writes)
     }
 
     fn position(&self, index: Index) -> Option<usize> {
@@ -160,7 +180,8 @@ impl Log {
         assert!(entry.term >= self.last().term, "terms never fall in a log");
         let before = self.entries.back().map_or(self.start, |last| last.end);
         let end = before + entry.bytes() as u64;
-        self.entries.push_back(StoredRaftEntry { entry, end });
+        let end_writes = self.writes_up_to(self.last().index) + entry.writes();
+        self.entries.push_back(StoredRaftEntry { entry, end, end_writes });
         self.last().index
     }
 
@@ -177,6 +198,7 @@ impl Log {
         let count = usize::try_from(index.0 - self.base.index.0).expect("it is in memory");
         if let Some(last) = self.entries.drain(..count).next_back() {
             self.start = last.end;
+            self.start_writes = last.end_writes;
         }
         if self.entries.capacity() / 4 > self.entries.len() {
             self.entries.shrink_to_fit();

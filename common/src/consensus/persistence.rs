@@ -66,16 +66,16 @@ impl Raft {
         self.unsaved.from.map_or(0, |from| self.log.bytes_behind(from.previous()))
     }
 
-    /// The number of log entries that have not been handed to the write-ahead log yet. Returns
+    /// The number of writes that have not been handed to the write-ahead log yet. Returns
     /// `None` instead if a new term or vote is also waiting to become durable.
-    pub(crate) fn unsaved_entries(&self) -> Option<u64> {
-        let count = |from: Index| self.log.last().index.next().0.saturating_sub(from.0);
+    pub(crate) fn unsaved_writes(&self) -> Option<u64> {
+        let count = |from: Index| self.log.writes_after(from.previous());
         self.is_vote_durable().then(|| self.unsaved.from.map_or(0, count))
     }
 
-    /// The number of entries that are not known to be committed.
-    pub(crate) fn uncommitted_entries(&self) -> u64 {
-        self.log.last().index.0.saturating_sub(self.commit_index.0)
+    /// The number of writes that are not known to be committed.
+    pub(crate) fn uncommitted_writes(&self) -> u64 {
+        self.log.writes_after(self.commit_index)
     }
 
     /// The size of the entries that are not applied yet.

@@ -82,9 +82,10 @@ impl Raft {
     pub fn on_applied(&mut self, hash: impl FnOnce() -> u64) {
         self.last_applied = self.last_applied.next();
         assert!(self.last_applied <= self.commit_index, "only what is committed is applied");
-        let bytes =
-            self.log.get(self.last_applied).map_or(0, |entry| entry.bytes() - Entry::OVERHEAD);
-        self.snapshots.applied_bytes += bytes as u64;
+        if let Some(entry) = self.log.get(self.last_applied) {
+            self.snapshots.applied_bytes += (entry.bytes() - Entry::OVERHEAD) as u64;
+            self.snapshots.batched_writes += entry.writes() - 1;
+        }
         if self.last_applied.0.is_multiple_of(CHECKPOINT_EVERY) {
             self.checkpoints.note(self.last_applied, hash());
         }

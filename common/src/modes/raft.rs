@@ -193,10 +193,12 @@ impl Protocol for RaftMode {
             self.timers.set_first(RaftModeTimer::Sweep, now + SWEEP_PAUSE);
         }
         self.as_leader(effects).end_trials(now);
+        self.as_leader(effects).close_batch();
         let is_over_quota = self.raft().leads() && self.leadership.is_over_quota(&self.replica);
         self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
         self.follow_raft(now, SendTiming::after_save(effects.saving), effects);
+        self.as_leader(effects).close_batch();
         self.replica.note_contact(now);
         if self.leadership.has_work(now, &self.replica) {
             self.timers.set_by(RaftModeTimer::Continue, now);
@@ -441,11 +443,13 @@ impl RaftMode {
     }
 
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
+        self.as_leader(effects).close_batch();
         self.replica.with_raft(effects, Raft::announce_stop);
     }
 
     /// If this node leads, bans a node that others treat as a member although the log lacks it.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
+        self.as_leader(effects).close_batch();
         self.replica.with_raft(effects, |raft, inner| raft.expel(now, node, inner));
     }
 
@@ -566,6 +570,7 @@ impl RaftMode {
     /// Installs a snapshot that a peer has sent, and that is already on the disk.
     fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
         let last = snapshot.last;
+        self.as_leader(effects).close_batch();
         if self.replica.install(now, snapshot, effects) {
             self.as_leader(effects).on_skipped(last);
             self.clients.on_snapshot(&mut RaftResponder::early(&self.replica, effects));
@@ -579,6 +584,7 @@ impl RaftMode {
         input: Input<consensus::message::Message, Infallible>,
         effects: &mut Effects,
     ) {
+        self.as_leader(effects).close_batch();
         self.replica.with_raft(effects, |raft, inner| raft.step(now, input, inner));
         self.follow_raft(now, SendTiming::Now, effects);
     }
@@ -601,14 +607,15 @@ impl RaftMode {
         let held_writes = self.replica.has_copy_backlog();
         let mut spent = 0;
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
-            let result = applied.map(|Applied { outcome, duplicate, turns }| {
+            let answer = |(Applied { outcome, duplicate, turns }, revision)| {
                 self.clients.on_decided(turns);
                 for rest in outcome.cut_at() {
                     self.clients.executor.expect_rest(now, rest);
                 }
-                (outcome, duplicate)
-            });
-            self.as_leader(effects).on_applied(id, result, when);
+                Answered::Applied { outcome, duplicate, revision }
+            };
+            let results = applied.into_iter().map(answer).collect();
+            self.as_leader(effects).on_applied(id, results, when);
         }
         if self.replica.end_applying() {
             self.timers.set_by(RaftModeTimer::Continue, now);

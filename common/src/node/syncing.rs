@@ -96,7 +96,7 @@ impl Node {
             effects.saving = FlushSaveMode::Begun;
             self.flush(now, &mut effects);
         }
-        self.syncing.group_commit.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));
+        self.syncing.group_commit.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_writes));
         let mut group = None;
         if is_busy {
             assert!(effects.records().is_empty(), "one group at a time");
@@ -131,7 +131,7 @@ impl Node {
         let causal = self.causal.as_ref().map_or(AwaitedSyncGroup::Over, Causal::wait);
         let is_only_raft = causal == AwaitedSyncGroup::Over
             && AwaitedSyncGroup::of(&self.membership) == AwaitedSyncGroup::Over;
-        let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
+        let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_writes);
         self.syncing.group_commit.keeps_pausing(now, unsaved)
     }
 

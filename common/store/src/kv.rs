@@ -5,6 +5,7 @@
 pub mod accounts;
 #[doc(hidden)] // Only for the daemon.
 pub mod agents;
+pub mod batch;
 pub mod command;
 pub mod history;
 pub mod journal;

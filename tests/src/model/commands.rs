@@ -34,6 +34,7 @@ impl Model {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(_) => unreachable!("no modelled node has a secret"),
+            Command::Batch => unreachable!("the model gets the puts of a batch one by one"),
             Command::ReplaceAgent(..) => unreachable!("no modelled node has an agent"),
             Command::ForgetValues(_) | Command::Enrol(_) | Command::Redeem { .. } => {
                 Ok(Outcome::Ticked)

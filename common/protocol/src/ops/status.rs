@@ -339,8 +339,8 @@ pub struct PeerStatus {
     /// The time since this node last received anything from the peer; `None` if nothing has come
     /// since this node started.
     pub last_contact_ms: Option<u64>,
-    /// The replication lag between this node and the peer. On a Raft leader: the number of log
-    /// entries that the peer lacks. In broadcast mode, it is the reverse: the number of the peer's
+    /// The replication lag between this node and the peer. On a Raft leader: the number of
+    /// writes that the peer lacks. In broadcast mode, it is the reverse: the number of the peer's
     /// writes that this node has missed since the peer last started. A sync resets that number to
     /// 0.
     pub lag: u64,

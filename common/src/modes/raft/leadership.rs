@@ -10,6 +10,7 @@ mod leases;
 mod logged_renewals;
 mod maintenance;
 mod members;
+mod open_batch;
 mod pending_voter_changes;
 mod proposals;
 mod read_rounds;
@@ -22,8 +23,8 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::Time;
+use distdb_store::kv::batch;
 use distdb_store::kv::command::{Command, Origin};
-use distdb_store::kv::outcome::Outcome;
 
 use crate::cluster::joining::Refusal;
 use crate::consensus::configuration::Configuration;
@@ -39,6 +40,7 @@ use crate::modes::raft::leadership::leases::UnloggedLeaseTracker;
 use crate::modes::raft::leadership::logged_renewals::UnappliedRenewals;
 use crate::modes::raft::leadership::maintenance::LeaderMaintenanceTimes;
 use crate::modes::raft::leadership::members::MembershipChangePlan;
+use crate::modes::raft::leadership::open_batch::OpenBatch;
 use crate::modes::raft::leadership::pending_voter_changes::{
     PendingVoterChange, PendingVoterChanges,
 };
@@ -58,6 +60,7 @@ use crate::storage::MAINTENANCE_BYTES;
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     admission: WriteAdmission,
+    batch: OpenBatch,
     proposals: PendingProposals,
     rounds: ReadIndexRounds,
     handover: LeaderHandoverQueue,
@@ -118,10 +121,9 @@ impl Leadership {
         self.admission.is_over_quota(replica)
     }
 
-    /// The total size of the writes that this leader has accepted but delays proposing, for example
-    /// during a leadership transfer.
+    /// The total size of the writes that this leader has accepted, but not yet put into its log.
     pub(super) fn held_bytes(&self) -> u64 {
-        self.handover.held_bytes()
+        self.handover.held_bytes() + self.batch.bytes as u64
     }
 }
 
@@ -325,29 +327,24 @@ impl LeaderStepContext<'_> {
     }
 
     /// Answers the proposals whose outcome is known now that the log entry `id` is applied.
-    /// `result` is the outcome of the entry's command, and whether the command was a duplicate.
-    pub(super) fn on_applied(
-        &mut self,
-        id: EntryId,
-        mut result: Option<(Outcome, bool)>,
-        when: SendTiming,
-    ) {
+    /// `results` has an answer for each proposal in that entry.
+    pub(super) fn on_applied(&mut self, id: EntryId, mut results: Vec<Answered>, when: SendTiming) {
         self.parts.admission.on_applied(id.index);
-        self.parts.leases.on_applied(self.replica, result.is_some());
-        while let Some((proposed, PendingProposal { requester, change })) =
+        self.parts.leases.on_applied(self.replica, !results.is_empty());
+        while let Some((proposed, PendingProposal { requesters, change })) =
             self.parts.proposals.take_up_to(id.index)
         {
-            let revision = self.replica.state().revision;
-            let answered = match (result.take_if(|_| proposed == id), change) {
-                (Some((outcome, duplicate)), _) => {
-                    Answered::Applied { outcome, duplicate, revision }
-                }
-                (None, Some(change)) if proposed == id => *change,
+            let answers = match change {
                 // Another entry was committed at this index, so the proposal will never be applied
                 // (R12).
-                _ => Answered::NotLeader,
+                _ if proposed != id => Vec::new(),
+                Some(change) => vec![*change],
+                None => std::mem::take(&mut results),
             };
-            self.respond(requester, answered, when);
+            let mut answers = answers.into_iter();
+            for requester in requesters {
+                self.respond(requester, answers.next().unwrap_or(Answered::NotLeader), when);
+            }
         }
         self.pass_back_outdated(id, when);
     }
@@ -356,9 +353,9 @@ impl LeaderStepContext<'_> {
     /// does not show what became of this node's proposals up to there, so they are treated as lost,
     /// with an unknown outcome.
     pub(super) fn on_skipped(&mut self, last: EntryId) {
-        while let Some((_, PendingProposal { requester, .. })) =
-            self.parts.proposals.take_up_to(last.index)
-        {
+        let proposals = std::iter::from_fn(|| self.parts.proposals.take_up_to(last.index));
+        let lost: Vec<_> = proposals.flat_map(|(_, proposal)| proposal.requesters).collect();
+        for requester in lost {
             if let LeaderRequestOrigin::Client(id) = requester {
                 self.clients.on_lost(id, &mut RaftResponder::early(self.replica, self.effects));
             } else {
@@ -522,6 +519,7 @@ impl LeaderStepContext<'_> {
         request: Request,
         trial: Option<Index>,
     ) {
+        self.close_batch();
         let plan = members::plan(self.replica, now, &request, trial);
         if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, request, plan)) {
             self.respond(requester, Answered::refused(failure), SendTiming::Now);
@@ -541,7 +539,7 @@ impl LeaderStepContext<'_> {
             }
             MembershipChangePlan::Configure(next, answered) => {
                 let entry = self.configure(now, next);
-                self.parts.proposals.add(entry, requester, Some(answered));
+                self.parts.proposals.add(entry, vec![requester], Some(answered));
             }
             MembershipChangePlan::Try(next) => {
                 self.parts.trials.check_limit()?;
@@ -587,12 +585,18 @@ impl LeaderStepContext<'_> {
     }
 
     fn admit(&mut self, command: &Bytes) -> Result<(), Failure> {
-        self.parts.admission.check(self.replica, command, self.parts.handover.held_bytes())
+        self.parts.admission.check(self.replica, command, self.parts.held_bytes())
     }
 
     /// Appends a command to the Raft log, and updates the counters by which the leader admits or
     /// delays later writes. This node must be the leader.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
+        if let Some(sender) = OpenBatch::admit(self.replica.raft(), &command, requester) {
+            if !self.parts.batch.can_take(&command, sender) {
+                self.close_batch();
+            }
+            return self.parts.batch.add(command, sender, requester);
+        }
         let index = self.append(command.clone(), requester);
         self.parts.admission.on_proposed(index, &command);
         let Some(request) = admission::may_copy(&command) else { return };
@@ -602,11 +606,25 @@ impl LeaderStepContext<'_> {
         }
     }
 
+    /// Appends the puts that have been collected, as one log entry.
+    pub(super) fn close_batch(&mut self) {
+        if !self.parts.batch.puts.is_empty() {
+            assert!(self.replica.raft().leads(), "a batch is closed before its leader steps down");
+            let OpenBatch { puts, requesters, .. } = std::mem::take(&mut self.parts.batch);
+            self.append_entry(batch::encode(&puts), requesters);
+        }
+    }
+
     fn append(&mut self, command: Bytes, requester: LeaderRequestOrigin) -> Index {
+        self.close_batch();
+        self.append_entry(command, vec![requester])
+    }
+
+    fn append_entry(&mut self, command: Bytes, requesters: Vec<LeaderRequestOrigin>) -> Index {
         let stamp = self.replica.stamp();
         let entry = self.replica.raft_mut().propose(stamp, command);
         self.effects.observe(Event::Propose { entry });
-        self.parts.proposals.add(entry, requester, None);
+        self.parts.proposals.add(entry, requesters, None);
         entry.index
     }
 

@@ -17,10 +17,11 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use distdb_protocol::term::{EntryId, Index, Stamp};
 use distdb_protocol::time::Time;
+use distdb_store::kv::batch;
 use distdb_store::kv::command::Proposal;
 use distdb_store::kv::journal::Journal;
 use distdb_store::kv::outcome::Outcome;
-use distdb_store::kv::state::{Applied, State};
+use distdb_store::kv::state::{Applied, State, WRITE_COST};
 
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::limits::Limits;
@@ -38,6 +39,12 @@ use crate::modes::raft::message::{LeasePoll, Message};
 use crate::modes::raft::snapshot::Snapshot;
 use crate::observe::Event;
 use crate::step::{self, Task};
+
+/// The result of applying a proposal, and the store's revision right after it.
+pub(super) type AppliedAt = (Applied, u64);
+
+/// The state and the journal after an entry, its results, and the bytes of history that were freed.
+type AppliedInBackground = (State, Journal, Vec<AppliedAt>, u64);
 
 /// The Raft instance, and the state that results from applying its committed entries.
 ///
@@ -61,15 +68,15 @@ pub(super) struct Replica {
     pub(super) limits: Limits,
     /// The part of the quota that causal and broadcast mode use.
     pub(super) other_bytes: u64,
+    /// The part of the quota that a history uses which is kept above its limit.
+    pub(super) excess_bytes: u64,
     /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
     /// The background job that is applying an expensive log entry to a clone of the state, if any.
     /// Meanwhile `state` keeps serving reads. The job returns the new state and journal, the
     /// entry's result, and the bytes of history that it freed.
-    applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
-    /// The part of the quota that a history uses which is kept above its limit.
-    pub(super) excess_bytes: u64,
+    applying: Option<BackgroundJobResultSlot<AppliedInBackground>>,
     retention: HistoryRetention,
     /// How many changes the event loop has added to the history since compacted history was last
     /// freed (`sweep`). The next `sweep` frees more in proportion, to keep up with the writes.
@@ -109,6 +116,7 @@ impl Replica {
         Self {
             limits: Limits::of_leader(StorageLimits::from(&config)),
             other_bytes: 0,
+            excess_bytes: 0,
             config,
             raft,
             state,
@@ -116,7 +124,6 @@ impl Replica {
             clock: LogClock::default(),
             renewals: LeaseRenewalTimes::default(),
             presence: AgentPresence::default(),
-            excess_bytes: 0,
             versions: BTreeMap::new(),
             of_previous_release: BTreeSet::new(),
             exposures: BTreeMap::new(),
@@ -333,29 +340,30 @@ impl Replica {
         effects.nested(Message::Raft, |record| record, |none| match none {}, act).0
     }
 
-    /// Applies the next committed log entry, and returns its id and the result of its command, if
-    /// it has one. Adds the cost to `spent`, the work done in this event loop iteration.
+    /// Applies the next committed log entry, and returns its id and the results of its proposals,
+    /// if it has any. Adds the cost to `spent`, the work done in this event loop iteration.
     ///
     /// Returns `None` if no entry is waiting. Also returns `None` if the entry has to wait, for a
     /// background job or for the next iteration's work budget.
-    pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
+    pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Vec<AppliedAt>)> {
         let (id, entry) = self.raft.next_committed()?;
         let floor = self.state.history.floor();
         let modes = self.state.modes.digest();
         let applied = match entry.payload.command() {
-            Some((stamp, command)) => Some(self.try_execute(id.index, stamp, command, spent)?),
-            None => None,
+            Some((stamp, command)) => self.try_execute(id.index, stamp, command, spent)?,
+            None => Vec::new(),
         };
+        let first = applied.first().map(|(first, _)| first);
         self.retention.on_applied(self.clock.now, floor, &self.state);
         // If the entry changes replication modes or access rules, persist the commit index now, not
         // at the next heartbeat. After a restart, the node must apply this change again even if it
         // can't reach a leader to learn the commit index.
         if let Some(Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. }) =
-            applied.as_ref().map(|applied| &applied.outcome)
+            first.map(|applied| &applied.outcome)
         {
             self.raft.save_commit();
         }
-        if let Some(Applied { outcome: Outcome::ModeSet, duplicate: false, .. }) = applied
+        if let Some(Applied { outcome: Outcome::ModeSet, duplicate: false, .. }) = first
             && self.state.modes.digest() == modes
         {
             self.repeated_modes.push_front(self.state.revision);
@@ -378,7 +386,7 @@ impl Replica {
         stamp: Stamp,
         command: &Bytes,
         spent: &mut u64,
-    ) -> Option<Applied> {
+    ) -> Option<Vec<AppliedAt>> {
         if let Some(job) = &self.applying {
             let (state, journal, applied, swept) = job.take()?;
             self.retention.on_swept(swept);
@@ -386,14 +394,15 @@ impl Replica {
             self.replace_state(state);
             return Some(applied);
         }
-        let proposal = Proposal::read(command);
+        let entry = EntryProposals::read(command);
         let cost_max = self.cost_max();
+        let first = entry.first.as_ref().map(|read| &read.command);
         let cost =
-            self.state.cost_of_entry(stamp, proposal.as_ref().map(|read| &read.command), cost_max);
+            self.state.cost_of_entry(stamp, first, cost_max) + WRITE_COST * entry.more.len() as u64;
         *spent += cost;
         if *spent <= cost_max || self.raft.unapplied_bytes() > UNAPPLIED_BYTES_MAX {
             let before = self.state.history.len();
-            let applied = execute(&mut self.state, &mut self.journal, index, stamp, proposal);
+            let applied = execute(&mut self.state, &mut self.journal, index, stamp, entry);
             self.changes += self.state.history.len() - before;
             return Some(applied);
         }
@@ -404,7 +413,7 @@ impl Replica {
             self.applying = Some(self.jobs.begin(move || {
                 let swept = sweep(&mut state, usize::MAX);
                 let applied =
-                    execute(&mut state, &mut journal, index, stamp, Proposal::read(&command));
+                    execute(&mut state, &mut journal, index, stamp, EntryProposals::read(&command));
                 (state, journal, applied, swept)
             }));
         }
@@ -433,7 +442,7 @@ impl Replica {
                     &mut self.journal,
                     id.index,
                     stamp,
-                    Proposal::read(command),
+                    EntryProposals::read(command),
                 );
             }
             self.count_as_applied(id.index, &entry.payload);
@@ -632,15 +641,37 @@ impl Replica {
     }
 }
 
+/// The proposals of a log entry.
+struct EntryProposals<'a> {
+    /// `None` if it is unreadable.
+    first: Option<Proposal<'a>>,
+    /// The other puts of a batch, still encoded.
+    more: Vec<&'a [u8]>,
+}
+
+impl<'a> EntryProposals<'a> {
+    fn read(payload: &'a [u8]) -> Self {
+        let mut more = batch::proposals(payload);
+        Self { first: Proposal::read(more.remove(0)), more }
+    }
+}
+
 fn execute(
     state: &mut State,
     journal: &mut Journal,
     index: Index,
     stamp: Stamp,
-    proposal: Option<Proposal<'_>>,
-) -> Applied {
-    let applied = state.apply_read(index.0, stamp, proposal);
+    EntryProposals { first, more }: EntryProposals<'_>,
+) -> Vec<AppliedAt> {
+    let mut applied = Vec::with_capacity(1 + more.len());
+    applied.push((state.apply_read(index.0, stamp, first), state.revision));
+    // The leases have expired before the first put, and a restore of any revision must show that.
     journal.record(index.0, stamp.unix_ms, state);
+    if !more.is_empty() {
+        let apply = |put| (state.apply_more(index.0, stamp, put), state.revision);
+        applied.extend(more.into_iter().map(apply));
+        journal.record_keys(state);
+    }
     applied
 }
 

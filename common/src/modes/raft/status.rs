@@ -111,7 +111,7 @@ impl RaftMode {
         status.history_limits = self.reached_history_limits();
         for peer in &mut status.peers {
             let node = raft.configuration().named(&peer.name);
-            if let Some(lag) = node.and_then(|node| raft.lag_of(node)) {
+            if let Some(lag) = node.and_then(|node| raft.writes_lacked_by(node)) {
                 peer.lag = lag;
             }
         }

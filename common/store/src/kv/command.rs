@@ -73,6 +73,8 @@ pub enum Command {
     /// Enrols an agent in place of the agent with the same name that enrolled at the given log
     /// index.
     ReplaceAgent(AgentEnrolRequest, u64),
+    /// Begins an entry with several proposals; see [`crate::kv::batch`]. By itself, it is refused.
+    Batch,
 }
 
 /// The request id of a client's write, by which the cluster recognises a retry.

@@ -131,10 +131,7 @@ impl Journal {
     /// Records what the log entry at `index` has changed. It must be called after each applied
     /// entry.
     pub fn record(&mut self, index: u64, unix_ms: u64, state: &State) {
-        if let Some(backlog) = &mut self.backlog {
-            backlog.add_entry(state.revision, state.history.unswept_after(self.revision));
-        }
-        self.revision = state.revision;
+        self.record_keys(state);
         let mut removed = Vec::new();
         let mut added = Vec::new();
         self.tables.catch_up(state, |before, after| {
@@ -155,6 +152,14 @@ impl Journal {
             };
             self.add(JournalRowDelta { mark, removed, added });
         }
+    }
+
+    /// Records only the changes of keys. That suffices for the puts of a batch after its first.
+    pub fn record_keys(&mut self, state: &State) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.add_entry(state.revision, state.history.unswept_after(self.revision));
+        }
+        self.revision = state.revision;
     }
 
     /// Takes over the access rules of `state`, which a change of the cluster version has edited.

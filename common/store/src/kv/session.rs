@@ -57,7 +57,8 @@ struct ClientSession {
     done: Arc<VecDeque<Done>>,
     /// The highest sequence number whose write was dropped from `done`, if any.
     forgotten: Option<u64>,
-    /// The log index of the client's latest write.
+    /// The place of the client's latest write in the order of all writes. It is the log index, or a
+    /// higher number once the log has had a batch.
     used: u64,
     /// The time of the client's latest write, by the log's clock.
     used_ms: u64,
@@ -133,7 +134,7 @@ impl Done {
 
 /// The session table: the recent writes of all clients, by which retries are detected.
 ///
-/// Invariants: `by_use` has each client once, under the log index of its latest write; `long` is
+/// Invariants: `by_use` has each client once, under the place of its latest write; `long` is
 /// the part of `by_use` whose clients have values in their outcomes; `bytes` is the size of all
 /// outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -143,7 +144,7 @@ pub struct Sessions {
     long: OrdMap<u64, u128>,
     /// The current time of the log's clock.
     now_ms: u64,
-    /// A cursor for `forget_outcomes`: sessions whose latest write is at or before this log index
+    /// A cursor for `forget_outcomes`: sessions whose latest write is at or before this place
     /// have at most one outcome left.
     emptied: u64,
     bytes: u64,
@@ -169,7 +170,7 @@ pub enum Known {
 pub enum Row {
     /// The table's own fields: the cursor `emptied`, the digest, and the time of the log's clock.
     Table(u64, u64, u64),
-    /// A client's id, its highest forgotten sequence number, and the log index and the time of its
+    /// A client's id, its highest forgotten sequence number, and the place and the time of its
     /// latest write.
     Client(u128, Option<u64>, u64, u64),
     /// A client's id, and one of its writes.
@@ -202,12 +203,15 @@ impl Sessions {
 
     /// Records the outcome of the write that the log entry at `index` executed.
     pub fn remember(&mut self, index: u64, tag: Tag, hash: u64, outcome: Outcome) {
+        // The writes of a batch share their index, but each needs its own place in `by_use`.
+        let last = self.by_use.get_max().map_or(self.emptied, |(used, _)| *used.max(&self.emptied));
+        let used = index.max(last + 1);
         let session = self.sessions.entry(tag.client).or_default();
         self.by_use.remove(&session.used);
         if session.long > 0 {
             self.long.remove(&session.used);
         }
-        session.used = index;
+        session.used = used;
         session.used_ms = self.now_ms;
         let has_changed = outcome.has_changed();
         let done = Done { seq: tag.seq, hash, has_changed, outcome: outcome.into() };
@@ -217,9 +221,9 @@ impl Sessions {
         }
         let parts = [self.digest, index, tag.seq, hash].map(u64::to_le_bytes);
         self.digest = xxh3_64(parts.as_flattened());
-        self.by_use.insert(index, tag.client);
+        self.by_use.insert(used, tag.client);
         if session.long > 0 {
-            self.long.insert(index, tag.client);
+            self.long.insert(used, tag.client);
         }
         self.forget_outcomes();
     }

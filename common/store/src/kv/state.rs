@@ -23,6 +23,7 @@ mod trust;
 mod txn;
 mod write;
 
+pub use cost::WRITE_COST;
 pub use scan::CachedSortedScan;
 
 use std::sync::Arc;
@@ -168,6 +169,23 @@ impl State {
         let mut turns = Vec::new();
         self.expire(&author, &mut turns);
         self.once.forget(self.log_ms);
+        self.apply_proposal(index, author, proposal, turns)
+    }
+
+    /// Applies a proposal of the batch at `index` other than its first, with which the leases have
+    /// already expired.
+    pub fn apply_more(&mut self, index: u64, stamp: Stamp, proposal: &[u8]) -> Applied {
+        let author = Author { actor: None, unix_ms: stamp.unix_ms };
+        self.apply_proposal(index, author, Proposal::read(proposal), Vec::new())
+    }
+
+    fn apply_proposal(
+        &mut self,
+        index: u64,
+        author: Author,
+        proposal: Option<Proposal<'_>>,
+        mut turns: Vec<GrantEvent>,
+    ) -> Applied {
         self.sessions.tell(self.log_ms);
         let (outcome, duplicate) = match proposal {
             None => (Outcome::Refused(Refused::Unreadable), false),
@@ -319,6 +337,7 @@ impl State {
                 self.sessions.forget_values(*bytes, FORGOTTEN_AT_ONCE);
                 Ok(Outcome::Ticked)
             }
+            Command::Batch => Err(Refused::Unreadable),
             Command::LogLeases => Ok(self.log_leases()),
             Command::Expire(leases) => Ok(self.expire_unlogged(leases, step)),
             Command::Withdraw { name, token } => Ok(self.withdraw(name, *token, step)),

@@ -23,8 +23,9 @@ use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::keys::Put;
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::term::{Index, Term};
+use distdb_protocol::term::{Index, Stamp, Term};
 use distdb_protocol::value::Value;
+use distdb_store::kv::batch;
 use distdb_store::kv::command::{Command, Proposal, Tag};
 use distdb_store::kv::history::Event as Change;
 use distdb_store::kv::outcome::Outcome;
@@ -205,23 +206,14 @@ impl CommittedLedger {
 
     fn enter(&mut self, index: u64, entry: &Entry, known_in: u64) -> Result<(), String> {
         if let Some((stamp, bytes)) = entry.payload.command() {
-            let before = self.state.revision;
-            let applied = self.state.apply(index, stamp, bytes);
-            if let Some(model) = &mut self.model {
-                model.follow(index, stamp, bytes, &applied)?;
+            let proposals = batch::proposals(bytes);
+            let is_plain = |put: &&[u8]| batch::origin_of_plain_put(put).is_some();
+            if proposals.len() > 1 && !proposals.iter().all(is_plain) {
+                return Err(format!("the batch at {index} has more than plain puts"));
             }
-            for event in self.state.history.since(before + 1) {
-                let held = self.keys.entry(event.key.clone()).or_default();
-                held.push((event.revision, event.after.as_ref().map(Item::value)));
-                self.changes.push(event.clone());
-            }
-            let turns = applied.turns.iter().filter(|turn| turn.is_granted);
-            self.granted.extend(turns.map(|turn| turn.token));
-            self.floors.insert(self.state.history.floor());
-            self.check_numbers()?;
-            let proposal = Proposal::read(bytes).ok_or("it is no proposal")?;
-            if !applied.duplicate && !matches!(applied.outcome, Outcome::Refused(_)) {
-                self.take_effect(index, &proposal)?;
+            // Each put of a batch must do what it would in an entry of its own.
+            for proposal in proposals {
+                self.enter_proposal(index, stamp, proposal)?;
             }
         }
         if let Payload::Configuration(members) = &entry.payload {
@@ -232,6 +224,28 @@ impl CommittedLedger {
         let state_hash = self.state.hash();
         let hash = hash(&entry.payload);
         self.entries.push(Committed { term: entry.term, known_in, hash, state_hash });
+        Ok(())
+    }
+
+    fn enter_proposal(&mut self, index: u64, stamp: Stamp, bytes: &[u8]) -> Result<(), String> {
+        let before = self.state.revision;
+        let applied = self.state.apply(index, stamp, bytes);
+        if let Some(model) = &mut self.model {
+            model.follow(index, stamp, bytes, &applied)?;
+        }
+        for event in self.state.history.since(before + 1) {
+            let held = self.keys.entry(event.key.clone()).or_default();
+            held.push((event.revision, event.after.as_ref().map(Item::value)));
+            self.changes.push(event.clone());
+        }
+        let turns = applied.turns.iter().filter(|turn| turn.is_granted);
+        self.granted.extend(turns.map(|turn| turn.token));
+        self.floors.insert(self.state.history.floor());
+        self.check_numbers()?;
+        let proposal = Proposal::read(bytes).ok_or("it is no proposal")?;
+        if !applied.duplicate && !matches!(applied.outcome, Outcome::Refused(_)) {
+            self.take_effect(index, &proposal)?;
+        }
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use common::observe::{Arrival, CausalEvent, Event};
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::term::{Ballot, EntryId, Index, Match};
+use distdb_store::kv::batch;
 use distdb_store::kv::command::{Command, Proposal};
 
 use crate::describe::{self, Names};
@@ -265,14 +266,9 @@ impl Transcript {
             Payload::Configuration(members) => {
                 format!("voters {}", join(members.voters().map(|voter| self.names.of(voter)), " "))
             }
-            Payload::Written { command, .. } => match Proposal::read(command) {
-                Some(Proposal { command: Command::Asked(request), .. }) => {
-                    let key = request.key().map(|key| format!(" {key}")).unwrap_or_default();
-                    let value = request.value().map(|value| format!("={}", describe::value(value)));
-                    format!("{}{key}{}", request.name(), value.unwrap_or_default())
-                }
-                Some(_) | None => "maintenance".to_owned(),
-            },
+            Payload::Written { command, .. } => {
+                join(batch::proposals(command).into_iter().map(describe_proposal), " + ")
+            }
         };
         format!("{} {content}", self.id(id))
     }
@@ -292,4 +288,13 @@ impl Transcript {
 
 fn join(words: impl Iterator<Item = String>, separator: &str) -> String {
     words.collect::<Vec<_>>().join(separator)
+}
+
+fn describe_proposal(proposal: &[u8]) -> String {
+    let Some(Proposal { command: Command::Asked(request), .. }) = Proposal::read(proposal) else {
+        return "maintenance".to_owned();
+    };
+    let key = request.key().map(|key| format!(" {key}")).unwrap_or_default();
+    let value = request.value().map(|value| format!("={}", describe::value(value)));
+    format!("{}{key}{}", request.name(), value.unwrap_or_default())
 }

@@ -72,7 +72,7 @@ impl WriteAdmission {
             ));
         }
         self.refusals = DiskFullPeriod::default();
-        self.check_quota(replica, command)
+        self.check_quota(replica, command, held_bytes)
     }
 
     pub(super) fn on_proposed(&mut self, index: Index, proposal: &[u8]) {
@@ -114,11 +114,16 @@ impl WriteAdmission {
     }
 
     /// Checks that a proposal fits into the quota. A proposal that stores nothing may exceed it.
-    fn check_quota(&mut self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
+    fn check_quota(
+        &mut self,
+        replica: &Replica,
+        proposal: &Bytes,
+        held_bytes: u64,
+    ) -> Result<(), Failure> {
         let Some(quota) = replica.limits.quota_bytes else { return Ok(()) };
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
-        let taken = replica.quota_used() + replica.raft().unapplied_bytes();
+        let taken = replica.quota_used() + replica.raft().unapplied_bytes() + held_bytes;
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }

@@ -21,10 +21,10 @@ impl PendingProposals {
     pub(super) fn add(
         &mut self,
         entry: EntryId,
-        requester: LeaderRequestOrigin,
+        requesters: Vec<LeaderRequestOrigin>,
         change: Option<Answered>,
     ) {
-        let proposal = PendingProposal { requester, change: change.map(Box::new) };
+        let proposal = PendingProposal { requesters, change: change.map(Box::new) };
         self.waiting.insert((entry.index, entry.term), proposal);
     }
 
@@ -32,7 +32,8 @@ impl PendingProposals {
     pub(super) fn has_forwarded(&self) -> bool {
         self.waiting
             .values()
-            .any(|proposal| matches!(proposal.requester, LeaderRequestOrigin::Peer { .. }))
+            .flat_map(|proposal| &proposal.requesters)
+            .any(|requester| matches!(requester, LeaderRequestOrigin::Peer { .. }))
     }
 
     /// Removes and returns the pending proposal with the lowest log index, if that is at most
@@ -62,14 +63,15 @@ impl PendingProposals {
         let behind = (index.next(), Term(0))..;
         self.waiting
             .extract_if(behind, is_outdated)
-            .map(|(_, proposal)| proposal.requester)
+            .flat_map(|(_, proposal)| proposal.requesters)
             .collect()
     }
 }
 
 #[derive(Debug)]
 pub(super) struct PendingProposal {
-    pub(super) requester: LeaderRequestOrigin,
+    /// Who waits for each proposal of the entry, in order.
+    pub(super) requesters: Vec<LeaderRequestOrigin>,
     /// If this proposal changes the Raft configuration: the answer to send to the requester once it
     /// is applied. `None` for an ordinary command, whose answer comes from applying it.
     pub(super) change: Option<Box<Answered>>,

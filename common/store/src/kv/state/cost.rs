@@ -19,7 +19,7 @@ use crate::kv::state::range::bounds_of;
 use crate::kv::state::scan::page_len;
 
 /// The estimated time to change or remove a key, as a multiple of the time to examine one key.
-const WRITE_COST: u64 = 20;
+pub const WRITE_COST: u64 = 20;
 
 /// The estimated time to find a key's value at a past revision, as a multiple of the time to
 /// examine one key.
