@@ -38,9 +38,15 @@ start_prometheus() {
 
 # query ENDPOINT EXPRESSION [CURL_FLAG...]: prints Prometheus' answer.
 query() {
-    local expression=${2//'$job'/east}
-    expression=${expression//'$__rate_interval'/$((4 * slowness))s}
-    curl -s --noproxy '*' "$api/$1" --data-urlencode "query=$expression" "${@:3}"
+    curl -s --noproxy '*' "$api/$1" --data-urlencode "query=${2//'$job'/east}" "${@:3}"
+}
+
+# Prints each query with the window that Grafana gives a rate: four times the query's minimum
+# interval, which is 15 s by default. The scrape interval here stands for Prometheus' default, 1m.
+expressions() {
+    jq -r --argjson slowness "$slowness" '.panels[].targets[]
+        | {"15s": 1, "1m": 4}[.interval // "15s"] as $scrapes
+        | .expr | gsub("\\$__rate_interval"; "\($scrapes * $slowness)s")' "$dashboard"
 }
 
 # shows TITLE PATTERN: succeeds if the text in this panel of the top row matches the pattern.
@@ -98,11 +104,15 @@ has_result() {
     eventually shows 'Write time' '[0-9.]+'
     eventually shows 'Backup age' '[0-9]+'
 
-    kill_node node2
+    # A dead member is counted once.
     kill_node node3
+    eventually shows Behind 0
+    eventually shows 'Not ready' 1
+
+    kill_node node2
     eventually shows Leader none
     eventually shows 'Agents away' unknown
-    mapfile -t expressions < <(jq -r '.panels[].targets[].expr' "$dashboard")
+    mapfile -t expressions < <(expressions)
     [ ${#expressions[@]} -ge 20 ]
     for expression in "${expressions[@]}"; do
         eventually has_result "$expression"
@@ -120,6 +130,11 @@ has_result() {
     jq -e '[.. | .datasource? | objects | .uid] | unique == ["${datasource}"]' "$dashboard"
     jq -r '.panels[].targets[].expr' "$dashboard" >expressions
     refute grep -P '\b(up|(distdb|process)_\w+)\b(?!\{job="\$job")' expressions
+}
+
+@test "each rate is taken over several of Prometheus' default scrape intervals" {
+    jq -e '[.panels[].targets[] | select(.expr | contains("$__rate_interval")).interval]
+        | unique == ["1m"]' "$dashboard"
 }
 
 @test "the manual describes each panel" {

@@ -121,10 +121,10 @@ END
     cp "$root/distdbd/alerts.yml" distdb-alerts.yml
     echo 'global: {scrape_interval: 1s}' >prometheus.yml
     lines_of monitoring '^rule_files' '^```' |
-        sed "s|/etc/prometheus|$dir|; s/'10.0.0.1:9101'.*'/'127.0.0.1:$port'/" >>prometheus.yml
+        sed "s|/etc/prometheus|$dir|; s/10.0.0.1:9101/127.0.0.1:$port/; /10.0.0.[23]/d" >>prometheus.yml
     address=127.$((RANDOM % 250 + 1)).$((RANDOM % 250)).20:9090
     background prometheus --config.file prometheus.yml --storage.tsdb.path tsdb --web.listen-address "$address"
-    is_scraped() { promtool query instant "http://$address" 'up{job="distdb"}' | grep '=> 1 '; }
+    is_scraped() { promtool query instant "http://$address" 'up{job="distdb", instance="db1"}' | grep '=> 1 '; }
     eventually is_scraped
     curl -sf "http://$address/api/v1/rules" | grep -o DistdbNoLeader
 }
