@@ -39,6 +39,27 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Builds the entry of a key that was written once, at revision 1, for example in a test. Set
+    /// its fields for any other state.
+    ///
+    /// ```
+    /// let mut entry = distdb_client::Entry::new("color", "blue");
+    /// entry.mod_revision = 7;
+    /// assert_eq!(entry.text(), Some("blue"));
+    /// ```
+    pub fn new(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
+        Self {
+            key: key.into(),
+            value: value.into(),
+            create_revision: 1,
+            mod_revision: 1,
+            version: 1,
+            lease: None,
+            conflict: false,
+            siblings: Vec::new(),
+        }
+    }
+
     /// Returns the value as a string, or `None` if it is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.value).ok()

@@ -312,6 +312,7 @@ impl From<Put> for Op {
 /// The result of a [`Txn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[must_use = "a transaction whose conditions do not hold is no error: check `succeeded`"]
 pub struct TxnResult {
     /// Whether all conditions held, so that the operations of [`Txn::then`] were applied.
     pub succeeded: bool,

@@ -86,6 +86,21 @@ pub struct Changes {
     pub revision: u64,
 }
 
+impl Changes {
+    /// Builds the changes that a watch would deliver, for example in a test.
+    ///
+    /// ```
+    /// use distdb_client::{Changes, Event};
+    ///
+    /// let changes = Changes::new(vec![Event::put("new", "v", 7), Event::delete("old", 7)], 7);
+    /// assert_eq!(changes.events[0].text(), Some("v"));
+    /// assert_eq!(changes.events[1].value, None);
+    /// ```
+    pub fn new(events: Vec<Event>, revision: u64) -> Self {
+        Self { events, revision }
+    }
+}
+
 /// A change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -103,6 +118,16 @@ pub struct Event {
 }
 
 impl Event {
+    /// Builds the event of a put, for [`Changes::new`].
+    pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>, revision: u64) -> Self {
+        Self { kind: EventKind::Put, value: Some(value.into()), ..Self::delete(key, revision) }
+    }
+
+    /// Builds the event of a deletion, for [`Changes::new`].
+    pub fn delete(key: impl Into<String>, revision: u64) -> Self {
+        Self { kind: EventKind::Delete, key: key.into(), value: None, previous: None, revision }
+    }
+
     /// Returns the new value as a string, or `None` if the key was removed or the value is not
     /// valid UTF-8.
     pub fn text(&self) -> Option<&str> {
