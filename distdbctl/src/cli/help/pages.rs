@@ -298,11 +298,9 @@ fn groups(root: &Command) -> Vec<MarkdownBlock> {
 }
 
 fn command_page(command: &Command, text: &str) -> ManualPage {
-    let parse = |text: &str| markdown::parse(&text.replace("\n### ", "\n## "), &|_| None);
-    let (description, examples) = text.split_at(text.find("\n### Example").unwrap_or(text.len()));
     let mut blocks = vec![MarkdownBlock::heading("Synopsis"), usage::synopsis(command)];
     blocks.push(MarkdownBlock::heading("Description"));
-    blocks.extend(parse(description));
+    blocks.extend(markdown::parse(&text.replace("\n### ", "\n## "), &|_| None));
     blocks.extend([MarkdownBlock::heading("Options"), usage::arguments(command, true)]);
     let common = "For `--node`, `--timeout`, `--output` and the other global flags, see \
                   `distdbctl --help`.";
@@ -316,7 +314,6 @@ fn command_page(command: &Command, text: &str) -> ManualPage {
         blocks
             .extend([MarkdownBlock::Paragraph(usage::about(inner)), usage::arguments(inner, true)]);
     }
-    blocks.extend(parse(examples));
     let name = format!("distdbctl-{}", command.get_name());
     ManualPage { name, section: "1", summary: usage::about(command), blocks }
 }
