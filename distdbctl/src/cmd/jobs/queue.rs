@@ -23,21 +23,23 @@ mod worker;
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
 use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Incr, Put, Range};
-use distdb_protocol::ops::reply::{Count, Item, List, Written};
-use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::reply::{Count, Item, List};
+use distdb_protocol::ops::request::{OnceId, Request};
 use distdb_protocol::ops::status::Status;
+use ring::digest::{SHA256, digest};
 use serde::Serialize;
 
 use crate::cmd::jobs::queue::flags::QueuePushArgs;
 use crate::support::operands;
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -99,9 +101,15 @@ impl QueueKeys {
         &key.as_str()[self.prefix.len() + "items/".len()..]
     }
 
-    /// Allocates an item id that sorts after all earlier ones.
-    fn next_id(&self, client: &mut CliNodeClient) -> Result<String, CliError> {
-        let count: Count = client.call(&Request::Incr(Incr::new(self.key("last", ""))))?;
+    /// Allocates an item id that sorts after all earlier ones. A repeat with the same `once` gets
+    /// the same id.
+    fn next_id(
+        &self,
+        client: &mut CliNodeClient,
+        once: Option<&OnceId>,
+    ) -> Result<String, CliError> {
+        let incr = Request::Incr(Incr::new(self.key("last", "")));
+        let count: Count = decode::result(&client.call_raw(&incr, once)?)?;
         Ok(Self::id_of(count.value))
     }
 
@@ -134,6 +142,13 @@ struct QueuePushOutput {
     id: String,
 }
 
+/// Derives the idempotency key that allocates an item's id from the one that stores the item. It
+/// is a hash, because `push_once` may already have the maximum length.
+fn allocation_once(push_once: &OnceId) -> OnceId {
+    let hash = BASE64_STANDARD.encode(digest(&SHA256, push_once.as_str().as_bytes()));
+    OnceId::new(format!("queue-id:{hash}").into()).expect("a hash is short")
+}
+
 fn push(
     client: &mut CliNodeClient,
     push: &QueuePushArgs,
@@ -141,9 +156,7 @@ fn push(
 ) -> Result<CliExitCode, CliError> {
     let queue = QueueKeys::named(&push.name);
     let value = operands::value(&push.source)?;
-    // If allocating the id fails, tell the user that the push surely had no effect. The id counter
-    // may have advanced, but a skipped id does no harm.
-    let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
+    let once = push.once.once.as_ref();
     // Keep 10% of the quota free. Taking an item needs space too, so a queue that filled the quota
     // could never be emptied.
     let raft = client.call::<Status>(&Request::Status)?.raft;
@@ -153,11 +166,17 @@ fn push(
             ErrorCode::Quota,
             "the queue accepts no items while 90% of the quota is in use",
         );
-        return Err(failure.with_hint("take items, delete keys, or raise --quota").into());
+        let remedy = "take items, delete keys, or raise --quota";
+        let repeat = once.map(|_| "; then repeat the ID, which may already have added the item");
+        return Err(failure.with_hint(format!("{remedy}{}", repeat.unwrap_or_default())).into());
     }
+    // If allocating the id fails, tell the user that this attempt surely had no effect. The id
+    // counter may have advanced, but a skipped id does no harm.
+    let id = queue.next_id(client, once.map(allocation_once).as_ref());
+    let id = id.map_err(|error| error.applied(Applied::No))?;
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
-    client.call::<Written>(&Request::Put(put))?;
+    client.call_raw(&Request::Put(put), once)?;
     output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), QueuePushOutput { id }))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use crate::support::flags::ValueSourceArgs;
+use crate::support::flags::{IdempotencyFlag, ValueSourceArgs};
 use crate::support::job_flags::name;
 use crate::term::arguments::{duration_or_zero, ttl};
 
@@ -31,6 +31,8 @@ pub(crate) struct QueuePushArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) source: ValueSourceArgs,
+    #[command(flatten)]
+    pub(crate) once: IdempotencyFlag,
 }
 
 #[derive(Debug, ClapArgs)]

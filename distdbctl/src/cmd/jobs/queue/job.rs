@@ -120,7 +120,7 @@ impl<'a> ClaimedJob<'a> {
     ) -> Result<(), CliError> {
         let name = format!("{}.failed", self.take.name);
         let failed = QueueKeys::named(&name);
-        let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
+        let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client(), None)?);
         let put = Request::put(key, operands::checked_value(self.value.clone())?);
         self.if_still_ours(held_lease, self.removal().into_iter().chain([put]).collect())?;
         output.note(&format!("item {} was moved to the queue {name}", self.id));
