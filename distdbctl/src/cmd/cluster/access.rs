@@ -33,7 +33,8 @@ pub(crate) enum AccessCommand {
         /// Only for this key or lock and the folder below it, or for a prefix that ends in a
         /// separator; default: all
         prefix: Option<String>,
-        /// At cluster version 5: confirm the first rule, which locks out all other users
+        /// At cluster version 5: confirm the first rule, which locks out all other users, or a
+        /// prefix that covers neighbouring keys
         #[arg(long)]
         yes: bool,
     },
