@@ -423,16 +423,6 @@ impl RaftMode {
         }
     }
 
-    /// Whether another node waits for the outcome of an entry that this one has proposed.
-    pub(crate) fn owes_answers(&self) -> bool {
-        self.leadership.owes_answers()
-    }
-
-    /// The leader that has yet to answer a forwarded request.
-    pub(crate) fn awaited_leader(&self) -> Option<NodeId> {
-        self.clients.awaited_leader()
-    }
-
     /// Returns all removed members, if any member was removed since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.replica.raft_mut().take_removed()

@@ -147,10 +147,8 @@ impl Request {
             Self::Wait(Condition::Key(key)) => reply(Awaited).on(Await, key),
             Self::Wait(_) => reply(Awaited),
             Self::LeaseGrant(_) | Self::LeaseGrantUnlogged(_) => reply(Short).growing().in_raft(),
-            Self::LeaseRevoke(named) | Self::LeaseKeepAlive(named) => {
-                changes(Short).using(named.lease)
-            }
-            Self::LeaseKeepAliveUnlogged(named) => changes(Short).using(named.lease),
+            Self::LeaseRevoke(named) | Self::LeaseKeepAlive(named)
+            | Self::LeaseKeepAliveUnlogged(named) => changes(Short).using(named.lease),
             Self::LeaseShow(show) => reply(List).using(show.lease),
             Self::LeaseList(_) | Self::Agents(_) => reply(List).in_raft(),
             Self::Lock(lock) | Self::Elect(lock) => View::lock(lock),

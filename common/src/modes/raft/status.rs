@@ -44,6 +44,16 @@ impl RaftMode {
         self.replica.knows_modes()
     }
 
+    /// Whether another node waits for the outcome of an entry that this one has proposed.
+    pub(crate) fn owes_answers(&self) -> bool {
+        self.leadership.owes_answers()
+    }
+
+    /// The leader that has yet to answer a forwarded request.
+    pub(crate) fn awaited_leader(&self) -> Option<NodeId> {
+        self.clients.awaited_leader()
+    }
+
     /// Returns the rows of the mode table, which assigns a replication mode to each key prefix.
     pub(crate) fn mode_rows(&self) -> Arc<[ModeRow]> {
         self.state().modes.to_rows()
