@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-pub(crate) use distdb_protocol::client::lease::not_renewed;
+use distdb_protocol::client::acquire::Acquire;
 use distdb_protocol::client::lease::{KeepAlive, Validity};
-use distdb_protocol::client::lock::Claim;
-use distdb_protocol::client::{Error, Patience, Policy};
+use distdb_protocol::client::lock::LockSpec;
+use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
+use distdb_protocol::ops::locks::{NamedLease, Sharing};
 use distdb_protocol::ops::request::{Call, Request};
-use distdb_protocol::time::{Time, millis};
+use distdb_protocol::time::Time;
 
 use crate::key_value::{to_key, to_value};
 use crate::raw::Clock;
@@ -69,26 +69,14 @@ impl Lock {
         Self { sharing: Sharing::Slots(holders), ..self }
     }
 
-    /// Returns the time at which to give up acquiring the lock; `None` to wait forever. A wait of
-    /// zero still allows one request timeout, because even a single attempt takes time.
-    pub(crate) fn give_up_at(&self, policy: Policy) -> Option<Time> {
-        let wait = self.wait.map(|wait| if wait.is_zero() { policy.timeout } else { wait });
-        wait.map(|wait| Clock::Boot.now() + wait)
-    }
-
-    pub(crate) fn claim(
-        &self,
-        lease: LeaseId,
-        give_up_at: Option<Time>,
-        policy: Policy,
-    ) -> Result<Claim, Error> {
-        let value = to_value(self.value.as_deref().unwrap_or_default())?;
-        let sharing = self.sharing;
-        let no_wait = self.wait == Some(Duration::ZERO);
-        let lock =
-            locks::Lock { sharing, value, no_wait, ..locks::Lock::new(to_key(&self.name)?, lease) };
-        let request = if self.value.is_some() { Request::Elect(lock) } else { Request::Lock(lock) };
-        Ok(Claim::new(Clock::Boot.now(), request, give_up_at, policy))
+    pub(crate) fn acquire(&self, policy: Policy) -> Result<Acquire, Error> {
+        let spec = LockSpec {
+            name: to_key(&self.name)?,
+            sharing: self.sharing,
+            value: to_value(self.value.as_deref().unwrap_or_default())?,
+            is_election: self.value.is_some(),
+        };
+        Ok(Acquire::lock(Clock::Boot.now(), spec, self.ttl, self.wait, policy))
     }
 }
 
@@ -122,24 +110,6 @@ impl LeaseValidity {
     pub(crate) fn update(&mut self, deadline: Result<Time, Error>) -> bool {
         self.0.update(Clock::Boot.now(), deadline)
     }
-}
-
-/// Decides whether to retry after creating the lease for a lock has failed with `error`. Returns
-/// the pause before the retry. Returns `error` if it is permanent, or if the retry would not start
-/// before `give_up_at`.
-pub(crate) fn pause_after(
-    error: Error,
-    give_up_at: Option<Time>,
-    policy: Policy,
-) -> Result<Duration, Error> {
-    let now = Clock::Boot.now();
-    let pause = policy.pause_after(now, &error);
-    let has_time = give_up_at.is_none_or(|at| now + pause < at);
-    if has_time && policy.may_pass(&error, Patience::Lasting) { Ok(pause) } else { Err(error) }
-}
-
-pub(crate) fn grant(ttl: Duration) -> Call {
-    Call::new(Request::LeaseGrant(LeaseGrant::new(millis(ttl))))
 }
 
 pub(crate) fn revoke(lease: LeaseId) -> Call {

@@ -6,6 +6,7 @@
 //! - [`ReplyCountingConnection`] only counts replies, for load generators.
 //! - [`Connection`] sends and receives lines without parsing them.
 
+mod acquire;
 mod clock;
 mod connection;
 pub mod discovery;
@@ -14,6 +15,7 @@ mod pipeline_writer;
 mod reply_counting;
 mod socket;
 
+pub use acquire::turn_acquire;
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, ReceiveError};
 pub use link::{Link, Transport};

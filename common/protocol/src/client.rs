@@ -8,6 +8,7 @@
 //! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
+//! - [`acquire`] gets a lease and a lock, by running two of those machines.
 //!
 //! # Invariants
 //!
@@ -17,6 +18,8 @@
 //! - A lease's remaining time counts from when the last confirmed keep-alive was sent, not from
 //!   when its answer arrived.
 
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod acquire;
 pub mod decode;
 mod error;
 pub mod lease;

@@ -9,12 +9,14 @@ mod stdin_hold;
 pub(crate) mod supervised_child;
 pub(crate) mod unlogged;
 
-use distdb_protocol::identity::LeaseId;
+use std::time::Duration;
+
+use distdb_client::raw::Clock;
+use distdb_protocol::client::acquire::{Acquire, Event};
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::locks::{Lock, Sharing};
 use distdb_protocol::ops::reply::Claimed;
-use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
 use nix::sys::signal::Signal;
 
@@ -22,7 +24,7 @@ use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
-use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
+use crate::support::locking::claim::PendingLock;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::stdin_hold::HoldingStdin;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
@@ -40,23 +42,6 @@ pub(crate) fn host_and_pid() -> Value {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let text = format!("{}:{}", host.display(), std::process::id());
     Value::try_from(text.into_bytes()).expect("a host's name is short")
-}
-
-/// Describes the lock or election to acquire.
-pub(crate) struct LockSpec {
-    pub(crate) name: Key,
-    pub(crate) sharing: Sharing,
-    pub(crate) value: Value,
-    pub(crate) is_election: bool,
-}
-
-impl LockSpec {
-    pub(crate) fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
-        let sharing = self.sharing;
-        let value = self.value.clone();
-        let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
-        if self.is_election { Request::Elect(lock) } else { Request::Lock(lock) }
-    }
 }
 
 /// A lock that this process holds, with its lease and its fencing token.
@@ -143,62 +128,65 @@ pub(crate) fn get(
     claim: &flags::LockClaimFlags,
     output: &mut CliOutputStreams,
 ) -> Result<Result<AcquiredLock, CliExitCode>, CliError> {
-    let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
-    let give_up_at = wait.map(|wait| BootClockInstant::now() + wait);
-    let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
+    let wait = claim.nonblock.then_some(Duration::ZERO).or(claim.wait);
     let client = CliNodeClient::lasting(globals)?;
-    let mut held_lease = if give_up_at.is_some() && !no_wait {
-        HeldLease::begin_with_retries(client, claim.ttl, give_up_at, None)?
-    } else {
-        HeldLease::begin(client, claim.ttl)?
-    };
-    // Catch signals from here on. After a Ctrl-C, this process can then leave the lock's queue
-    // before it exits.
-    let signals = UnixSignalReader::catch()?;
+    let acquire = Acquire::lock(Clock::Boot.now(), spec.clone(), claim.ttl, wait, client.policy());
+    // Only `--wait` says for how long the user would put up with an outage at the start.
+    let has_limit = wait.is_some_and(|wait| !wait.is_zero());
+    let acquire = if has_limit { acquire } else { acquire.failing_early() };
+    let is_watched = wait != Some(Duration::ZERO) && output.has_spectator();
+    let mut pending = PendingLock::new(client, acquire, is_watched.then(|| spec.name.clone()));
+    let mut signals = None;
+    let outcome = wait_for_lock(&mut pending, &mut signals, output);
+    let held_lease = pending.into_lease();
+    if let Ok(Some((token, location))) = outcome {
+        let (held_lease, signals) = held_lease.zip(signals).expect("a lock has a lease");
+        return Ok(Ok(AcquiredLock { held_lease, token, location, signals }));
+    }
+    let released = held_lease.map(|held_lease| {
+        let client_and_id = (held_lease.another_client(), held_lease.id);
+        release_lease(held_lease, None, output);
+        client_and_id
+    });
+    if let Some(signal) = signals.and_then(UnixSignalReader::ending) {
+        return Ok(Err(signals::die_of(signal)));
+    }
+    let error = outcome.expect_err("only a signal interrupts the wait");
+    if error.code != CliErrorCode::Node(ErrorCode::Busy) {
+        return Err(error);
+    }
+    let holder = released.and_then(|(client, lease)| holder::describe(client, &spec.name, lease));
+    let hint =
+        holder.unwrap_or_else(|| format!("distdbctl leader {} shows who holds it", spec.name));
+    output.fail(&error.with_hint(hint));
+    Ok(Err(CliExitCode::of_code(Some(claim.conflict_exit_code.into()))))
+}
+
+/// Returns the lock's fencing token and its cluster, or `None` after a terminating signal. Sets
+/// `signals` once it catches them.
+fn wait_for_lock(
+    pending: &mut PendingLock,
+    signals: &mut Option<&'static UnixSignalReader>,
+    output: &CliOutputStreams,
+) -> Result<Option<(u64, LockLocation)>, CliError> {
+    let mut location = None;
     loop {
-        let lock = spec.claim(held_lease.id, no_wait);
-        let mut pending =
-            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals.as_fd());
-        let outcome = pending.location().and_then(|location| {
-            Ok((location, pending.wait(|| signals.ending().is_some(), output)?))
-        });
-        match outcome {
-            Ok((location, LockClaimOutcome::Held(token))) => {
-                return Ok(Ok(AcquiredLock { held_lease, token, location, signals }));
+        let caught = *signals;
+        let is_interrupted = || caught.and_then(UnixSignalReader::ending).is_some();
+        match pending.wait(caught.map(UnixSignalReader::as_fd), is_interrupted, output)? {
+            Some(Event::Leased(_)) => {
+                // Catch signals from here on. After a Ctrl-C, this process can then leave the
+                // lock's queue before it exits.
+                *signals = Some(caught.map_or_else(UnixSignalReader::catch, Ok)?);
+                location = Some(pending.location()?);
             }
-            Ok((_, LockClaimOutcome::Lapsed)) => {
-                output.note("the lease ended while waiting; rejoining the queue");
-                let client = held_lease.another_client();
-                held_lease = match HeldLease::begin_with_retries(
-                    client,
-                    claim.ttl,
-                    give_up_at,
-                    Some(signals),
-                ) {
-                    Ok(held_lease) => held_lease,
-                    Err(error) => {
-                        return signals.ending().map(signals::die_of).map(Err).ok_or(error);
-                    }
-                };
+            Some(Event::Lapsed) => {
+                output.note("the lease ended while waiting; rejoining the queue")
             }
-            Ok((_, LockClaimOutcome::Interrupted)) => {
-                release_lease(held_lease, None, output);
-                let signal = signals.ending().expect("a signal has interrupted the claim");
-                return Ok(Err(signals::die_of(signal)));
+            Some(Event::Held(token)) => {
+                return Ok(Some(token.zip(location).expect("a lock was claimed under a lease")));
             }
-            Err(error) => {
-                let client = held_lease.another_client();
-                let lease = held_lease.id;
-                release_lease(held_lease, None, output);
-                if error.code != CliErrorCode::Node(ErrorCode::Busy) {
-                    return Err(error);
-                }
-                let hint = holder::describe(client, &spec.name, lease).unwrap_or_else(|| {
-                    format!("distdbctl leader {} shows who holds it", spec.name)
-                });
-                output.fail(&error.with_hint(hint));
-                return Ok(Err(CliExitCode::of_code(Some(claim.conflict_exit_code.into()))));
-            }
+            None => return Ok(None),
         }
     }
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use distdb_client::raw::{self, Clock, Link};
+use distdb_protocol::client::acquire::{self, Acquire};
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::session::{Seen, concerns};
 use distdb_protocol::client::{Error, Machine, Patience, Policy};
@@ -355,6 +356,16 @@ impl CliNodeClient {
         clock: Clock,
     ) -> Result<Option<M::Event>, CliError> {
         Ok(self.link.turn(machine, clock)?)
+    }
+
+    /// Like [`Self::turn`] for `acquire`, which renews its lease through this client, and claims
+    /// its lock through `claim_client`.
+    pub(crate) fn turn_acquire(
+        &mut self,
+        acquire: &mut Acquire,
+        claim_client: &mut Self,
+    ) -> Result<Option<acquire::Event>, Error> {
+        raw::turn_acquire(acquire, &mut self.link, &mut claim_client.link)
     }
 
     /// Returns the current connection, and opens one first if there is none.

@@ -1,6 +1,6 @@
-//! Clients that hold leases and locks with the logic of the client library: `Attempts` gets the
-//! lease, `KeepAlive` renews it, `Claim` waits for the lock, and `Validity` says how long both may
-//! be relied on. The steps are those of `lease` and `lock` in `distdb-client`.
+//! Clients that hold leases and locks with the logic of the client library: `Acquire` gets the
+//! lease and the lock, `KeepAlive` renews the lease, and `Validity` says how long both may be relied
+//! on.
 //!
 //! A holder may get its answers late, or be paused or killed, and its clock runs as slowly as the
 //! library allows. [`crate::check::raft::leases`] checks that the holder really has the lease and
@@ -11,16 +11,19 @@ mod link;
 use std::time::Duration;
 
 use common::step::{Answer, RequestId};
+use distdb_protocol::client::acquire::{self, Acquire, Event};
 use distdb_protocol::client::lease::{KeepAlive, Validity};
-use distdb_protocol::client::lock::Claim;
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
 use distdb_protocol::client::{Error, Machine, Patience};
+use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::Applied;
-use distdb_protocol::ops::locks::{LeaseGrant, Lock, NamedLease};
+use distdb_protocol::ops::locks::{NamedLease, Sharing};
 use distdb_protocol::ops::reply::Lease;
 use distdb_protocol::ops::request::{Call, Request};
-use distdb_protocol::time::{Time, millis};
+use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
 use distdb_store::check::Violation;
 use link::HolderConnection;
 
@@ -72,14 +75,19 @@ struct LeaseHolder {
 #[derive(Debug)]
 enum HolderPhase {
     Idle { until: Time },
-    Granting(Box<GrantingLease>),
+    Acquiring(Box<Acquiring>),
     Keeping(Box<KeepingLease>),
+}
+
+#[derive(Debug)]
+struct Acquiring {
+    acquire: Acquire,
+    granting: Option<GrantingLease>,
 }
 
 #[derive(Debug)]
 struct GrantingLease {
     attempts: Attempts,
-    first_sent: Time,
     /// When the next attempt is due, or the open one has timed out.
     due: Time,
     is_open: bool,
@@ -88,15 +96,10 @@ struct GrantingLease {
 #[derive(Debug)]
 struct KeepingLease {
     keep_alive: KeepAlive,
-    /// Until the lock is granted.
-    claim: Option<Claim>,
-    /// The reconnects of `keep_alive` that the claim has followed.
-    reconnects: u64,
     token: Option<u64>,
-    /// From when the user has the lease or the lock.
-    validity: Option<Validity>,
+    validity: Validity,
     /// When the user's work is done.
-    done_at: Option<Time>,
+    done_at: Time,
 }
 
 impl World {
@@ -176,7 +179,7 @@ impl LeaseHolder {
     fn belief(&self, now: Time) -> Option<(LeaseBelief, Time)> {
         let HolderPhase::Keeping(keeping) = &self.phase else { return None };
         let now = self.clock.read(now);
-        let remaining = keeping.validity.as_ref()?.remaining(now).ok()?;
+        let remaining = keeping.validity.remaining(now).ok()?;
         let lock = keeping.token.map(|token| (lock_name(), token));
         let belief = LeaseBelief { lease: keeping.keep_alive.lease(), lock };
         Some((belief, self.clock.when(now + remaining)))
@@ -184,13 +187,12 @@ impl LeaseHolder {
 
     fn next_wake(&self, now: Time) -> Time {
         let timers = match &self.phase {
-            HolderPhase::Idle { until } => [Some(*until), None, None],
-            HolderPhase::Granting(granting) => [Some(granting.due), None, None],
-            HolderPhase::Keeping(keeping) => [
-                keeping.keep_alive.wake_at(),
-                keeping.claim.as_ref().and_then(Claim::wake_at),
-                keeping.done_at,
-            ],
+            HolderPhase::Idle { until } => [Some(*until), None],
+            HolderPhase::Acquiring(acquiring) => match &acquiring.granting {
+                Some(granting) => [Some(granting.due), None],
+                None => [Some(acquiring.acquire.wake_at()), None],
+            },
+            HolderPhase::Keeping(keeping) => [keeping.keep_alive.wake_at(), Some(keeping.done_at)],
         };
         let timers = timers.into_iter().flatten().map(|at| self.clock.when(at));
         let arrivals = [self.lease_link.arrives_at(), self.claim_link.arrives_at()];
@@ -206,7 +208,7 @@ impl LeaseHolder {
         let next = match std::mem::replace(&mut self.phase, idle) {
             HolderPhase::Idle { until } if now < until => Some(HolderPhase::Idle { until }),
             HolderPhase::Idle { .. } => Some(self.begin(now, world)),
-            HolderPhase::Granting(granting) => self.grant(granting, now, world),
+            HolderPhase::Acquiring(acquiring) => self.acquire(acquiring, now, world),
             HolderPhase::Keeping(keeping) => self.keep(keeping, now, world),
         };
         match next {
@@ -220,27 +222,98 @@ impl LeaseHolder {
         self.claim_link.close(world);
     }
 
-    fn begin(&mut self, now: Time, world: &mut World) -> HolderPhase {
-        let ttl_ms = millis(world.dice.between(TTL / 2, TTL * 2));
-        let call = Call::new(world.maybe_unlogged(Request::LeaseGrant(LeaseGrant::new(ttl_ms))));
-        let policy = policy(self.seed);
-        let attempts = Attempts::new(now, call, now + policy.timeout, policy, &mut self.ids);
-        let attempts = attempts.with_patience(Patience::Lasting);
-        HolderPhase::Granting(Box::new(GrantingLease {
-            attempts,
-            first_sent: now,
-            due: now,
-            is_open: false,
-        }))
+    fn begin(&self, now: Time, world: &mut World) -> HolderPhase {
+        let ttl = world.dice.between(TTL / 2, TTL * 2);
+        let acquire = if world.dice.chance(0.7) {
+            let no_wait = world.dice.chance(0.2).then_some(Duration::ZERO);
+            let wait = no_wait.or_else(|| world.dice.chance(0.3).then(|| world.dice.about(TTL)));
+            let name = lock_name();
+            let value = Value::default();
+            let lock = LockSpec { name, sharing: Sharing::Exclusive, value, is_election: false };
+            Acquire::lock(now, lock, ttl, wait, policy(self.seed))
+        } else {
+            Acquire::lease(now, ttl, policy(self.seed))
+        };
+        HolderPhase::Acquiring(Box::new(Acquiring { acquire, granting: None }))
     }
 
-    /// Returns `None` if there is no lease to keep.
-    fn grant(
+    /// Returns `None` if the holder has given up.
+    fn acquire(
         &mut self,
-        mut granting: Box<GrantingLease>,
+        mut acquiring: Box<Acquiring>,
         now: Time,
         world: &mut World,
     ) -> Option<HolderPhase> {
+        loop {
+            match self.next_event(&mut acquiring, now, world) {
+                Ok(None) => return Some(HolderPhase::Acquiring(acquiring)),
+                // Other clients revoke the leases with small ids; no deadline can foresee that.
+                Ok(Some(Event::Leased(lease))) if lease.0 <= LEASES as u64 => return None,
+                Ok(Some(Event::Leased(_))) => {}
+                Ok(Some(Event::Lapsed)) => self.claim_link.close(world),
+                Ok(Some(Event::Held(token))) => {
+                    let keep_alive = acquiring.acquire.into_keep_alive().expect("a lease is held");
+                    let validity = Validity::of(&keep_alive);
+                    let done_at = now + world.dice.about(TTL * 2);
+                    world.statistics.locks_held += u64::from(token.is_some());
+                    let keeping = KeepingLease { keep_alive, token, validity, done_at };
+                    return Some(HolderPhase::Keeping(Box::new(keeping)));
+                }
+                Err(_) => {
+                    self.revoke(acquiring.acquire.keep_alive()?.lease(), world);
+                    return None;
+                }
+            }
+        }
+    }
+
+    fn next_event(
+        &mut self,
+        Acquiring { acquire, granting }: &mut Acquiring,
+        now: Time,
+        world: &mut World,
+    ) -> Result<Option<Event>, Error> {
+        loop {
+            if let Some(open) = granting {
+                let Some(outcome) = self.grant(open, now, world) else { return Ok(None) };
+                *granting = None;
+                acquire.on_grant(now, outcome)?;
+            }
+            if let Some(keep_alive) = acquire.machines().0
+                && let Err(error) = self.renew(keep_alive, now, world)
+            {
+                acquire.on_failure(now, error)?;
+            }
+            match acquire.step(now)? {
+                Some(acquire::Step::Grant(request, timeout)) => {
+                    self.lease_link.close(world);
+                    let call = Call::new(world.maybe_unlogged(*request));
+                    let policy = policy(self.seed);
+                    let attempts = Attempts::new(now, call, now + timeout, policy, &mut self.ids);
+                    let attempts = attempts.with_patience(Patience::Lasting);
+                    *granting = Some(GrantingLease { attempts, due: now, is_open: false });
+                }
+                Some(acquire::Step::Follow) => self.claim_link.follow(&self.lease_link, world),
+                Some(acquire::Step::Event(event)) => return Ok(Some(event)),
+                None => {
+                    let Some(claim) = acquire.machines().1 else { return Ok(None) };
+                    match self.claim_link.turn(claim, now, world) {
+                        Ok(None) => return Ok(None),
+                        Ok(Some(claimed)) => acquire.on_claimed(&claimed),
+                        Err(error) => acquire.on_failure(now, error)?,
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the outcome of the request for a lease, once there is one.
+    fn grant(
+        &mut self,
+        granting: &mut GrantingLease,
+        now: Time,
+        world: &mut World,
+    ) -> Option<Result<Lease, Error>> {
         let mut sent = Ok(());
         if !granting.is_open && now >= granting.due {
             let (call, due) = granting.attempts.next_call(now, None);
@@ -250,43 +323,24 @@ impl LeaseHolder {
         }
         let step = match sent.and_then(|()| self.lease_link.receive(world)) {
             Ok(Some(line)) => granting.attempts.on_line::<Lease>(now, &line, &mut self.ids),
-            Ok(None) if now < granting.due => return Some(HolderPhase::Granting(granting)),
+            Ok(None) if now < granting.due => return None,
             Ok(None) => granting.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
             Err(error) => granting.attempts.on_error(now, error, &mut self.ids),
         };
         match step {
-            Step::Done(reply) => {
-                // Other clients revoke the leases with small ids; no deadline can foresee that.
-                let granted = reply.result.filter(|granted| granted.lease.0 > LEASES as u64)?;
-                let keep_alive = KeepAlive::new(granting.first_sent, &granted, policy(self.seed));
-                let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
-                let keeping = KeepingLease {
-                    keep_alive,
-                    claim,
-                    reconnects: 0,
-                    token: None,
-                    validity: None,
-                    done_at: None,
-                };
-                return self.keep(Box::new(keeping), now, world);
-            }
+            Step::Done(reply) => return Some(Ok(reply.result.expect("a success has a result"))),
             Step::Continue => granting.due = now,
             Step::Retry(pause) => {
                 self.lease_link.close(world);
                 granting.due = now + pause;
             }
-            Step::Failed(_) => return None,
+            Step::Failed(error) => {
+                self.lease_link.close(world);
+                return Some(Err(error));
+            }
         }
         granting.is_open = false;
-        Some(HolderPhase::Granting(granting))
-    }
-
-    fn claim(&mut self, granted: &Lease, now: Time, world: &mut World) -> Claim {
-        self.claim_link.follow(&self.lease_link, world);
-        let no_wait = world.dice.chance(0.2);
-        let give_up_at = (no_wait || world.dice.chance(0.3)).then(|| now + world.dice.about(TTL));
-        let request = Request::Lock(Lock { no_wait, ..Lock::new(lock_name(), granted.lease) });
-        Claim::new(now, request, give_up_at, policy(self.seed))
+        None
     }
 
     /// Returns `None` if the holder has lost its lease, or no longer wants it.
@@ -296,57 +350,33 @@ impl LeaseHolder {
         now: Time,
         world: &mut World,
     ) -> Option<HolderPhase> {
-        let deadline = self.renew(&mut keeping, now, world);
-        let lasts = match &mut keeping.validity {
-            Some(validity) => validity.update(now, deadline),
-            None => deadline.and_then(|_| self.acquire(&mut keeping, now, world)).is_ok(),
-        };
-        world.statistics.leases_lost += u64::from(!lasts && keeping.validity.is_some());
-        if lasts && keeping.done_at.is_none_or(|at| now < at) {
+        let deadline = self.renew(&mut keeping.keep_alive, now, world);
+        let lasts = keeping.validity.update(now, deadline);
+        world.statistics.leases_lost += u64::from(!lasts);
+        if lasts && now < keeping.done_at {
             return Some(HolderPhase::Keeping(keeping));
         }
-        // Unless the process is killed, it revokes the lease. If that fails, the lease expires.
-        self.stop(world);
-        if world.dice.chance(0.7) {
-            let revoke = Request::LeaseRevoke(NamedLease::new(keeping.keep_alive.lease()));
-            let _ = HolderConnection::default().send(Call::new(revoke), world);
-        }
+        self.revoke(keeping.keep_alive.lease(), world);
         None
     }
 
     fn renew(
         &mut self,
-        keeping: &mut KeepingLease,
+        keep_alive: &mut KeepAlive,
         now: Time,
         world: &mut World,
     ) -> Result<Time, Error> {
-        while self.lease_link.turn(&mut keeping.keep_alive, now, world)?.is_some() {}
-        Ok(keeping.keep_alive.deadline())
+        while self.lease_link.turn(keep_alive, now, world)?.is_some() {}
+        Ok(keep_alive.deadline())
     }
 
-    /// Waits for the lock, if one is wanted, and then until enough of the lease is left.
-    fn acquire(
-        &mut self,
-        keeping: &mut KeepingLease,
-        now: Time,
-        world: &mut World,
-    ) -> Result<(), Error> {
-        if let Some(claim) = &mut keeping.claim {
-            if keeping.reconnects != keeping.keep_alive.reconnects() {
-                keeping.reconnects = keeping.keep_alive.reconnects();
-                self.claim_link.follow(&self.lease_link, world);
-                claim.on_moved(now);
-            }
-            let Some(claimed) = self.claim_link.turn(claim, now, world)? else { return Ok(()) };
-            keeping.claim = None;
-            keeping.token = Some(claimed.token);
+    /// Revokes `lease`, unless the process is killed. If that fails, the lease expires.
+    fn revoke(&mut self, lease: LeaseId, world: &mut World) {
+        self.stop(world);
+        if world.dice.chance(0.7) {
+            let revoke = Request::LeaseRevoke(NamedLease::new(lease));
+            let _ = HolderConnection::default().send(Call::new(revoke), world);
         }
-        if keeping.keep_alive.is_fresh(now) {
-            keeping.validity = Some(Validity::of(&keeping.keep_alive));
-            keeping.done_at = Some(now + world.dice.about(TTL * 2));
-            world.statistics.locks_held += u64::from(keeping.token.is_some());
-        }
-        Ok(())
     }
 }
 

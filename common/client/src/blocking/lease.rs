@@ -6,16 +6,16 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
+use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lease::KeepAlive;
-use distdb_protocol::client::lock::Claim;
 use distdb_protocol::client::{Error, ErrorKind, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 
 use crate::blocking::{UnixSocketNodeLink, wait_for};
-use crate::lease::{self, LeaseValidity, Lock, not_renewed};
-use crate::raw::{Clock, Deadline};
-use crate::shared_methods::{lock, result};
+use crate::lease::{self, LeaseValidity, Lock};
+use crate::raw::{Clock, Deadline, turn_acquire};
+use crate::shared_methods::lock;
 
 /// A lease that is renewed in the background, created by [`Client::lease`](crate::Client::lease).
 ///
@@ -148,86 +148,56 @@ impl Drop for RevokeLeaseOnDrop {
     }
 }
 
-/// Renews a lease over a dedicated connection: first on the caller's thread, and after `spawn` on a
-/// background thread.
+pub(super) fn grant(link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Error> {
+    let acquire = Acquire::lease(Clock::Boot.now(), ttl, link.policy());
+    hold(link, acquire, ttl).map(|(lease, _)| lease)
+}
+
+pub(super) fn acquire(link: UnixSocketNodeLink, lock: &Lock) -> Result<LockGuard, Error> {
+    let acquire = lock.acquire(link.policy())?;
+    let (lease, token) = hold(link, acquire, lock.ttl)?;
+    Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
+}
+
+/// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.
+fn hold(
+    mut link: UnixSocketNodeLink,
+    mut acquire: Acquire,
+    ttl: Duration,
+) -> Result<(Lease, Option<u64>), Error> {
+    let mut claim_link = link.another();
+    let mut owner = None;
+    let token = loop {
+        match turn_acquire(&mut acquire, &mut link, &mut claim_link)? {
+            Some(Event::Leased(id)) => {
+                owner = Some(RevokeLeaseOnDrop { id, ttl, link: Some(link.another()) });
+            }
+            Some(Event::Lapsed) => owner = None,
+            Some(Event::Held(token)) => break token,
+            None => {
+                let wake_at = Clock::Boot.instant(acquire.wake_at());
+                wait_for([link.as_fd(), claim_link.as_fd()], Some(wake_at));
+            }
+        }
+    };
+    let (owner, keep_alive) = owner.zip(acquire.into_keep_alive()).expect("a lease is held");
+    Ok((KeepAliveThread { link, keep_alive }.spawn(owner)?, token))
+}
+
+/// Renews a lease on a background thread, over a dedicated connection.
 struct KeepAliveThread {
     link: UnixSocketNodeLink,
     keep_alive: KeepAlive,
 }
 
-pub(super) fn grant(link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Error> {
-    let (renewer, owner) = KeepAliveThread::grant(link, ttl)?;
-    renewer.spawn(owner)
-}
-
-pub(super) fn acquire(link: &UnixSocketNodeLink, lock: &Lock) -> Result<LockGuard, Error> {
-    let give_up_at = lock.give_up_at(link.policy());
-    loop {
-        let (mut renewer, owner) = match KeepAliveThread::grant(link.another(), lock.ttl) {
-            Ok(granted) => granted,
-            Err(error) => {
-                thread::sleep(lease::pause_after(error, give_up_at, link.policy())?);
-                continue;
-            }
-        };
-        match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
-            Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner)?, token }),
-            // The lease expired before the lock was granted, for example during an outage. Queue
-            // for the lock again with a new lease.
-            Err(error) if error.is_lease_over() => {}
-            Err(error) => return Err(error),
-        }
-    }
-}
-
 impl KeepAliveThread {
-    fn grant(
-        mut link: UnixSocketNodeLink,
-        ttl: Duration,
-    ) -> Result<(Self, RevokeLeaseOnDrop), Error> {
-        let sent = Clock::Boot.now();
-        let (granted, _) = link.run(link.lasting_attempts(lease::grant(ttl), link.deadline()))?;
-        let keep_alive = KeepAlive::new(sent, &result(granted), link.policy());
-        let owner = RevokeLeaseOnDrop { id: keep_alive.lease(), ttl, link: Some(link.another()) };
-        Ok((Self { link, keep_alive }, owner))
-    }
-
     fn turn(&mut self) -> Result<(), Error> {
         while self.link.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {}
         Ok(())
     }
 
-    fn wait_for_grant(&mut self, mut claim: Claim) -> Result<u64, Error> {
-        let mut link = self.link.another();
-        let mut reconnects = 0;
-        loop {
-            self.turn()?;
-            if reconnects != self.keep_alive.reconnects() {
-                link = self.link.another();
-                reconnects = self.keep_alive.reconnects();
-                claim.on_moved(Clock::Boot.now());
-            }
-            if let Some(claimed) = link.turn(&mut claim, Clock::Boot)? {
-                return Ok(claimed.token);
-            }
-            let wake_at = claim.wake_at().into_iter().chain(self.keep_alive.wake_at()).min();
-            wait_for([self.link.as_fd(), link.as_fd()], wake_at.map(|at| Clock::Boot.instant(at)));
-        }
-    }
-
-    /// Renews the lease until more than half of its TTL remains, then starts the background thread
-    /// that keeps renewing it.
-    fn spawn(mut self, mut owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
-        let deadline = self.link.deadline();
-        while self.turn().map(|()| !self.keep_alive.is_fresh(Clock::Boot.now()))? {
-            if deadline.remaining().is_zero() {
-                return Err(not_renewed());
-            }
-            wait_for(
-                [self.link.as_fd()],
-                self.keep_alive.wake_at().map(|at| Clock::Boot.instant(at)),
-            );
-        }
+    fn spawn(self, mut owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
+        // The renewals may have moved to another node since the lease was granted.
         owner.link = Some(self.link.another());
         let shared = Arc::new((Mutex::new(LeaseValidity::of(&self.keep_alive)), Condvar::new()));
         let failed = |error: io::Error| {

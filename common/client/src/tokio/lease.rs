@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use distdb_protocol::client::Error;
+use distdb_protocol::client::acquire::{Acquire, Event, Step};
 use distdb_protocol::client::lease::KeepAlive;
-use distdb_protocol::client::lock::Claim;
 use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
+use distdb_protocol::ops::request::Call;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::lease::{self, LeaseValidity, Lock, not_renewed};
+use crate::lease::{self, LeaseValidity, Lock};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
 use crate::tokio::{Client, Link};
@@ -195,95 +196,95 @@ async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
     client.request::<Revoked>(lease::revoke(id)).await.map(drop)
 }
 
-/// Keeps a lease alive by renewing it over a dedicated connection. It runs in the caller's task
-/// until [`Self::spawn`] moves it to a background task.
-struct KeepAliveTask {
-    link: Link,
-    keep_alive: KeepAlive,
-}
-
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error> {
-    let (renewer, owner) = KeepAliveTask::grant(client, ttl).await?;
-    renewer.spawn(owner).await
+    let acquire = Acquire::lease(Clock::Boot.now(), ttl, client.policy);
+    hold(client, acquire).await.map(|(lease, _)| lease)
 }
 
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
-    let give_up_at = lock.give_up_at(client.policy);
-    loop {
-        let (mut renewer, owner) = match KeepAliveTask::grant(client, lock.ttl).await {
-            Ok(granted) => granted,
-            Err(error) => {
-                tokio::time::sleep(lease::pause_after(error, give_up_at, client.policy)?).await;
-                continue;
+    let (lease, token) = hold(client, lock.acquire(client.policy)?).await?;
+    Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
+}
+
+/// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.
+async fn hold(client: &Client, mut acquire: Acquire) -> Result<(Lease, Option<u64>), Error> {
+    let mut link = client.link();
+    let mut claim_link = client.link();
+    let mut owner = None;
+    let token = loop {
+        match next_event(client, &mut acquire, &mut link, &mut claim_link).await {
+            Ok(Event::Leased(id)) => {
+                owner = Some(RevokeLeaseOnDrop { id, client: client.clone(), is_revoked: false });
             }
-        };
-        match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
-            Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner).await?, token }),
-            // The lease expired during an outage. Queue for the lock again with a new lease.
-            Err(error) if error.is_lease_over() => {}
+            Ok(Event::Lapsed) => owner = None,
+            Ok(Event::Held(token)) => break token,
             Err(error) => {
                 // Revoking the lease removes this failed attempt from the lock's queue. Do that
                 // before returning, or the caller's next attempt would wait behind this one.
-                let mut owner = owner;
-                owner.is_revoked = revoke(client.clone(), owner.id).await.is_ok();
+                if let Some(owner) = &mut owner {
+                    owner.is_revoked = revoke(client.clone(), owner.id).await.is_ok();
+                }
                 return Err(error);
+            }
+        }
+    };
+    let (owner, keep_alive) = owner.zip(acquire.into_keep_alive()).expect("a lease is held");
+    let (sender, validity) = watch::channel(LeaseValidity::of(&keep_alive));
+    tokio::spawn(renew(link, keep_alive, sender));
+    Ok((Lease { owner, validity }, token))
+}
+
+async fn next_event(
+    client: &Client,
+    acquire: &mut Acquire,
+    lease_link: &mut Link,
+    claim_link: &mut Link,
+) -> Result<Event, Error> {
+    let clock = Clock::Boot;
+    loop {
+        match acquire.step(clock.now())? {
+            Some(Step::Grant(request, timeout)) => {
+                let granted = client.with_timeout(timeout).request(Call::new(*request)).await;
+                *lease_link = client.link();
+                acquire.on_grant(clock.now(), granted.map(|(reply, _)| result(reply)))?;
+            }
+            Some(Step::Follow) => *claim_link = lease_link.another(),
+            Some(Step::Event(event)) => return Ok(event),
+            None => {
+                let pause = acquire.step_at().map_or(Duration::MAX, |at| at.since(clock.now()));
+                let (keep_alive, claim) = acquire.machines();
+                let outcome = tokio::select! {
+                    renewed = run(lease_link, keep_alive) => renewed.map(|_| None),
+                    claimed = run(claim_link, claim) => claimed.map(Some),
+                    () = tokio::time::sleep(pause) => Ok(None),
+                };
+                match outcome {
+                    Ok(Some(claimed)) => acquire.on_claimed(&claimed),
+                    Ok(None) => {}
+                    Err(error) => acquire.on_failure(clock.now(), error)?,
+                }
             }
         }
     }
 }
 
-impl KeepAliveTask {
-    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, RevokeLeaseOnDrop), Error> {
-        let sent = Clock::Boot.now();
-        let (granted, _) = client.request(lease::grant(ttl)).await?;
-        let keep_alive = KeepAlive::new(sent, &result(granted), client.policy);
-        let owner =
-            RevokeLeaseOnDrop { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
-        Ok((Self { link: client.link(), keep_alive }, owner))
+/// Runs `machine` until its next event. Without a machine, this never returns.
+async fn run<M: Machine>(link: &mut Link, machine: Option<&mut M>) -> Result<M::Event, Error> {
+    match machine {
+        Some(machine) => link.next(machine, Clock::Boot).await,
+        None => std::future::pending().await,
     }
+}
 
-    async fn wait_for_grant(&mut self, mut claim: Claim) -> Result<u64, Error> {
-        let mut link = self.link.another();
-        let mut reconnects = 0;
-        loop {
-            tokio::select! {
-                claimed = link.next(&mut claim, Clock::Boot) => return Ok(claimed?.token),
-                renewed = self.link.next(&mut self.keep_alive, Clock::Boot) => {
-                    renewed?;
-                }
-            }
-            if reconnects != self.keep_alive.reconnects() {
-                link = self.link.another();
-                reconnects = self.keep_alive.reconnects();
-                claim.on_moved(Clock::Boot.now());
-            }
-        }
-    }
-
-    /// Starts the background task that renews the lease, and returns the [`Lease`]. First it renews
-    /// the lease, if necessary, until more than half of the TTL is left.
-    async fn spawn(mut self, owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
-        let freshen = async {
-            while !self.keep_alive.is_fresh(Clock::Boot.now()) {
-                self.link.next(&mut self.keep_alive, Clock::Boot).await?;
-            }
-            Ok::<(), Error>(())
+/// Renews a lease until it is lost, or its [`Lease`] is dropped.
+async fn renew(mut link: Link, mut keep_alive: KeepAlive, validity: watch::Sender<LeaseValidity>) {
+    let mut lasts = true;
+    while lasts {
+        let renewed = tokio::select! {
+            renewed = link.next(&mut keep_alive, Clock::Boot) => renewed,
+            () = validity.closed() => return,
         };
-        timeout(owner.client.policy.timeout, freshen).await.map_err(|_| not_renewed())??;
-        let (sender, validity) = watch::channel(LeaseValidity::of(&self.keep_alive));
-        tokio::spawn(self.renew(sender));
-        Ok(Lease { owner, validity })
-    }
-
-    async fn renew(mut self, validity: watch::Sender<LeaseValidity>) {
-        let mut lasts = true;
-        while lasts {
-            let renewed = tokio::select! {
-                renewed = self.link.next(&mut self.keep_alive, Clock::Boot) => renewed,
-                () = validity.closed() => return,
-            };
-            let deadline = renewed.map(|_| self.keep_alive.deadline());
-            validity.send_modify(|validity| lasts = validity.update(deadline));
-        }
+        let deadline = renewed.map(|_| keep_alive.deadline());
+        validity.send_modify(|validity| lasts = validity.update(deadline));
     }
 }

@@ -7,15 +7,37 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
+use crate::identity::LeaseId;
+use crate::key::Key;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::locks::Lock;
+use crate::ops::locks::{Lock, Sharing};
 use crate::ops::reply::Claimed;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
+use crate::value::Value;
 
 /// How long after its deadline a try-lock (`no_wait`) request still waits for the node's answer.
 /// The node times the request out at the same deadline, and its error needs time to arrive.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
+
+/// Describes the lock or election to acquire.
+#[derive(Debug, Clone)]
+pub struct LockSpec {
+    pub name: Key,
+    pub sharing: Sharing,
+    pub value: Value,
+    pub is_election: bool,
+}
+
+impl LockSpec {
+    /// Returns the request for the lock on `lease`. With `no_wait`, it fails if the lock is taken.
+    pub fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
+        let sharing = self.sharing;
+        let value = self.value.clone();
+        let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
+        if self.is_election { Request::Elect(lock) } else { Request::Lock(lock) }
+    }
+}
 
 /// A [`Machine`] that waits for a lock. Its only event is the grant of the lock.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
@@ -11,7 +12,7 @@ use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::stopping::CommandKind;
 use crate::process::{child, signals};
 use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::{LockSpec, hold};
+use crate::support::locking::hold;
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;

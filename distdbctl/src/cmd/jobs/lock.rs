@@ -6,12 +6,13 @@ mod withdrawable_claim;
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::locks::Sharing;
 
 use crate::process::run::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::{LockSpec, hold, host_and_pid, refuse_dashes_without_command};
+use crate::support::locking::{hold, host_and_pid, refuse_dashes_without_command};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;

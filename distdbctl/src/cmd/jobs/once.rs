@@ -10,6 +10,7 @@ use std::ffi::{OsStr, OsString};
 use std::time::{Duration, SystemTime};
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::keys::Put;
@@ -23,7 +24,7 @@ use crate::process::run::UserCommand;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::supervised_child::ChildOutcome;
-use crate::support::locking::{self, AcquiredLock, LockSpec};
+use crate::support::locking::{self, AcquiredLock};
 use crate::support::operands;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};

@@ -1,35 +1,34 @@
 //! Keeps a command's lease alive, driven by the caller's event loop, and revokes it afterwards.
 
 use std::os::fd::BorrowedFd;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use distdb_client::raw::Clock;
+use distdb_protocol::client::Machine;
+use distdb_protocol::client::acquire::{Acquire, Event, lease_timeout, pause_before_lease};
 use distdb_protocol::client::lease::KeepAlive;
-use distdb_protocol::client::{Machine, Patience};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
+use distdb_protocol::ops::locks::{Claimant, NamedLease, Unlock};
 use distdb_protocol::ops::reply::{Lease, Revoked, Unlocked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
 use serde::de::DeserializeOwned;
 
 use crate::process::boottime::BootClockInstant;
-use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
+use crate::support::locking::claim::PendingLock;
 use crate::support::locking::holder;
 use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
 /// The minimum timeout for revoking a lease, which applies if the lease is about to expire or is
 /// presumed lost. It can be short, because a live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
-
-/// The least time allowed for granting a lease, however short the wait for the lock is.
-const GRANT_MIN: Duration = Duration::from_secs(1);
 
 /// The cap on the TTL that is assumed for an existing lease that the user passes in. The cap makes
 /// keep-alives frequent even for a long lease. That matters because a hung node is noticed only by
@@ -46,76 +45,44 @@ pub(crate) struct HeldLease {
 }
 
 impl HeldLease {
-    /// Grants a new lease with `ttl`.
-    pub(crate) fn begin(mut client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
-        let deadline = client.deadline();
-        let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
-        Ok(Self::new(client, lease, keep_alive))
+    /// Grants a new lease with `ttl`, and waits until enough of it is left to start a command.
+    pub(crate) fn begin(client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
+        let output = CliOutputStreams::new(&client.globals);
+        let acquire = Acquire::lease(Clock::Boot.now(), ttl, client.policy());
+        let mut pending = PendingLock::new(client, acquire, None);
+        while pending.wait(None, || false, &output)? != Some(Event::Held(None)) {}
+        Ok(pending.into_lease().expect("a lease is held"))
     }
 
-    fn new(client: CliNodeClient, id: LeaseId, keep_alive: KeepAlive) -> Self {
-        Self { client, id, keep_alive, is_left_to_expire: false }
-    }
-
-    /// Grants a new lease with `ttl`, like [`Self::begin`], but keeps retrying through an outage.
-    /// Gives up at `give_up_at`, or when `signals` reports a terminating signal.
-    pub(super) fn begin_with_retries(
-        client: CliNodeClient,
-        ttl: Duration,
-        give_up_at: Option<BootClockInstant>,
-        signals: Option<&UnixSignalReader>,
-    ) -> Result<Self, CliError> {
-        Self::with_retries(client, give_up_at, signals, |client, deadline| {
-            grant(client, ttl, deadline)
-        })
+    pub(super) fn new(client: CliNodeClient, keep_alive: KeepAlive) -> Self {
+        Self { client, id: keep_alive.lease(), keep_alive, is_left_to_expire: false }
     }
 
     /// Renews a lease that the user has granted, and keeps it alive from then on. It retries
     /// through an outage until `give_up_at`, or else for the client's timeout.
     pub(crate) fn adopt(
-        client: CliNodeClient,
+        mut client: CliNodeClient,
         lease: LeaseId,
         give_up_at: Option<BootClockInstant>,
     ) -> Result<Self, CliError> {
-        let give_up_at = give_up_at.unwrap_or_else(|| BootClockInstant::now() + client.timeout());
-        Self::with_retries(client, Some(give_up_at), None, |client, deadline| {
-            renew(client, lease, deadline)
-        })
-    }
-
-    fn with_retries(
-        mut client: CliNodeClient,
-        give_up_at: Option<BootClockInstant>,
-        signals: Option<&UnixSignalReader>,
-        request: impl Fn(&mut CliNodeClient, Deadline) -> Result<(LeaseId, KeepAlive), CliError>,
-    ) -> Result<Self, CliError> {
-        let left = || give_up_at.map_or(Duration::MAX, BootClockInstant::remaining);
+        let wait = give_up_at.map_or(client.timeout(), BootClockInstant::remaining);
+        let give_up_at = Some(Clock::Boot.now() + wait);
+        let request = Request::LeaseKeepAlive(NamedLease { lease });
+        let policy = client.policy();
         loop {
-            // Give each attempt its own timeout. The lease's TTL is counted from the start of the
-            // successful attempt, so a long attempt would use up much of it.
-            let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
-            let error = match request(&mut client, deadline) {
-                Ok((lease, keep_alive)) => return Ok(Self::new(client, lease, keep_alive)),
-                // The leader was lost during the lease request, so its outcome is unknown. Report
-                // that simply as `no_leader`: if a lease was granted, it just expires unused.
-                Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
-                    Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
+            let sent = Clock::Boot.now();
+            let deadline = Deadline::after(lease_timeout(sent, give_up_at, policy));
+            match client.call_until::<Lease>(&request, deadline) {
+                Ok(reply) => {
+                    let mut renewed = reply.result.expect("a successful reply has a result");
+                    renewed.ttl_ms = renewed.ttl_ms.min(millis(ADOPTED_TTL_MAX));
+                    return Ok(Self::new(client, KeepAlive::new(sent, &renewed, policy)));
                 }
-                Err(error) => CliError { applied: None, ..error },
-            };
-            let pause = client.pause_after(&error);
-            let is_mistyped = error.code == CliErrorCode::Own(LocalErrorCode::UnknownNode);
-            if is_mistyped
-                || !client.may_pass(&error, Patience::Lasting)
-                || pause >= left()
-                || signals.and_then(UnixSignalReader::ending).is_some()
-            {
-                return Err(error);
+                Err(error) => {
+                    let now = Clock::Boot.now();
+                    thread::sleep(pause_before_lease(now, error.into(), give_up_at, policy)?);
+                }
             }
-            waiting::until_readable_by(
-                signals.map(UnixSignalReader::as_fd),
-                Some(Instant::now() + pause),
-            );
         }
     }
 
@@ -128,7 +95,7 @@ impl HeldLease {
     }
 
     /// Whether enough of the lease's TTL is left to start a command.
-    pub(crate) fn is_fresh(&self) -> bool {
+    fn is_fresh(&self) -> bool {
         self.keep_alive.is_fresh(Clock::Boot.now())
     }
 
@@ -195,10 +162,7 @@ impl HeldLease {
         while self.client.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {
             is_renewed = true;
         }
-        if let Some(denial) = self.keep_alive.denial().filter(|_| !was_denied) {
-            CliOutputStreams::new(&self.client.globals)
-                .note(&format!("can't renew the lease, so it will expire: {denial}"));
-        }
+        note_denial(&self.keep_alive, was_denied, &self.client);
         Ok(is_renewed)
     }
 
@@ -254,31 +218,12 @@ impl HeldLease {
     }
 }
 
-fn grant(
-    client: &mut CliNodeClient,
-    ttl: Duration,
-    deadline: Deadline,
-) -> Result<(LeaseId, KeepAlive), CliError> {
-    let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
-    // Count the lease's TTL from before the request is first sent. `call_until` may retry, and we
-    // can't know when the node started the lease. The earliest possible start never overestimates
-    // the time that is left.
-    let sent = Clock::Boot.now();
-    let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
-    Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
-}
-
-fn renew(
-    client: &mut CliNodeClient,
-    lease: LeaseId,
-    deadline: Deadline,
-) -> Result<(LeaseId, KeepAlive), CliError> {
-    let request = Request::LeaseKeepAlive(NamedLease { lease });
-    let sent = Clock::Boot.now();
-    let reply = client.call_until::<Lease>(&request, deadline)?;
-    let mut renewed = reply.result.expect("a successful reply has a result");
-    renewed.ttl_ms = renewed.ttl_ms.min(millis(ADOPTED_TTL_MAX));
-    Ok((lease, KeepAlive::new(sent, &renewed, client.policy())))
+/// Warns if the cluster denies the renewals of a lease, unless it `was_denied` before.
+pub(super) fn note_denial(keep_alive: &KeepAlive, was_denied: bool, client: &CliNodeClient) {
+    if let Some(denial) = keep_alive.denial().filter(|_| !was_denied) {
+        CliOutputStreams::new(&client.globals)
+            .note(&format!("can't renew the lease, so it will expire: {denial}"));
+    }
 }
 
 /// The error for a lock that was lost while held.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use distdb_client::raw::{self, Clock};
 use distdb_protocol::client::Machine;
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::locks::{Leader, Sharing};
@@ -17,7 +18,6 @@ use crate::cmd::jobs::lock::withdrawable_claim::{ClaimDecision, WithdrawableClai
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
-use crate::support::locking::LockSpec;
 use crate::support::locking::claim::{NOT_RENEWED_NOTE, NOTE_AFTER};
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::held_lease::HeldLease;

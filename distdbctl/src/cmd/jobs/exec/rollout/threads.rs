@@ -8,6 +8,9 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use distdb_client::raw::Clock;
+use distdb_protocol::client::acquire::{self, Acquire};
+use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::watch::Event;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::{Put, Selection};
@@ -24,9 +27,8 @@ use crate::cmd::jobs::exec::rollout::messages::{RolloutEvent, StoreReply, StoreR
 use crate::cmd::jobs::exec::updates::RETRY_PAUSE;
 use crate::process::waiting;
 use crate::support::change_watcher::KeyChangeWatcher;
-use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
-use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::{self, LockSpec};
+use crate::support::locking;
+use crate::support::locking::claim::PendingLock;
 use crate::support::operands;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{CrashCount, HostCrashes};
@@ -174,15 +176,7 @@ impl LockThread {
             io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
         let (send, events) = bell.channel();
         let thread = thread::spawn(move || {
-            let output = CliOutputStreams::with_style(style);
-            match HeldLease::begin(client, LOCK_TTL) {
-                Ok(mut lease) => {
-                    let outcome = hold(&mut lease, name, &unwanted, &send, &output);
-                    send(RolloutEvent::LockLost(outcome.err()));
-                    locking::release_lease(lease, None, &output);
-                }
-                Err(error) => drop(send(RolloutEvent::LockLost(Some(error)))),
-            }
+            hold(client, name, &unwanted, &send, &CliOutputStreams::with_style(style));
         });
         Ok(Self { events, wanted, thread })
     }
@@ -194,26 +188,38 @@ impl LockThread {
     }
 }
 
-/// Acquires the rollout's lock `name`, and holds it until `lease` ends, or until the main thread
+/// Acquires the rollout's lock `name`, and holds it until its lease ends, or until the main thread
 /// asks for its release by closing the pipe `unwanted`.
 fn hold(
-    lease: &mut HeldLease,
+    client: CliNodeClient,
     name: Key,
     unwanted: &PipeReader,
     send: &impl Fn(RolloutEvent) -> bool,
     output: &CliOutputStreams,
-) -> Result<(), CliError> {
+) {
+    let described = output.has_spectator().then(|| name.clone());
     let value = locking::host_and_pid();
     let spec = LockSpec { name, sharing: Sharing::Exclusive, value, is_election: false };
+    let acquire = Acquire::lock(Clock::Boot.now(), spec, LOCK_TTL, None, client.policy());
+    let mut pending = PendingLock::new(client, acquire.failing_early(), described);
     let is_unwanted = || waiting::has_ended(unwanted.as_fd());
-    let request = spec.claim(lease.id, false);
-    let claim = PendingLockClaim::new(request, false, None, lease, unwanted.as_fd());
-    let LockClaimOutcome::Held(token) = claim.wait(is_unwanted, output)? else { return Ok(()) };
-    send(RolloutEvent::Granted(token));
-    while lease.turn().is_ok() && !is_unwanted() {
-        let wake_at = Instant::now() + lease.wake_at().remaining();
-        let fds = lease.as_fd().into_iter().chain([unwanted.as_fd()]);
-        waiting::until_readable_by(fds, Some(wake_at));
+    let outcome = loop {
+        match pending.wait(Some(unwanted.as_fd()), is_unwanted, output) {
+            Ok(Some(acquire::Event::Leased(_))) => {}
+            outcome => break outcome,
+        }
+    };
+    let mut lease = pending.into_lease();
+    if let (Ok(Some(acquire::Event::Held(Some(token)))), Some(lease)) = (&outcome, &mut lease) {
+        send(RolloutEvent::Granted(*token));
+        while lease.turn().is_ok() && !is_unwanted() {
+            let wake_at = Instant::now() + lease.wake_at().remaining();
+            let fds = lease.as_fd().into_iter().chain([unwanted.as_fd()]);
+            waiting::until_readable_by(fds, Some(wake_at));
+        }
     }
-    Ok(())
+    send(RolloutEvent::LockLost(outcome.err()));
+    if let Some(lease) = lease {
+        locking::release_lease(lease, None, output);
+    }
 }
