@@ -1,6 +1,8 @@
 //! The blocking client.
 
+mod driver;
 mod lease;
+pub(crate) mod once;
 
 pub use lease::{Lease, LockGuard};
 

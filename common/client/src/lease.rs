@@ -18,6 +18,9 @@ use crate::raw::Clock;
 /// the lease runs out, so a long sleep could hide its loss.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The TTL of the lease under which a lock or a queue's item is held, unless the user sets one.
+pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
+
 /// The name and options of a lock to acquire with [`Client::lock`](crate::Client::lock).
 ///
 /// A string converts into an exclusive lock of that name. A name means the same lock here as in the
@@ -25,25 +28,32 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Lock {
-    name: String,
+    pub(crate) name: String,
     pub(crate) ttl: Duration,
     wait: Option<Duration>,
     sharing: Sharing,
-    value: Option<Vec<u8>>,
+    pub(crate) value: Vec<u8>,
+    is_election: bool,
 }
 
 impl Lock {
     /// Describes the exclusive lock `name`, with no limit on the wait for it.
     pub fn new(name: &str) -> Self {
-        let ttl = Duration::from_secs(10);
-        Self { name: name.to_owned(), ttl, wait: None, sharing: Sharing::Exclusive, value: None }
+        Self {
+            name: name.to_owned(),
+            ttl: TTL_DEFAULT,
+            wait: None,
+            sharing: Sharing::Exclusive,
+            value: Vec::new(),
+            is_election: false,
+        }
     }
 
     /// Describes a candidacy in the election `name`. The client that holds this lock is the leader.
     ///
     /// While this client leads, [`Client::leader`](crate::Client::leader) returns `value`.
     pub fn election(name: &str, value: impl AsRef<[u8]>) -> Self {
-        Self { value: Some(value.as_ref().to_vec()), ..Self::new(name) }
+        Self { value: value.as_ref().to_vec(), is_election: true, ..Self::new(name) }
     }
 
     /// Sets how long the lock stays held after its holder has died. The default is 10 seconds.
@@ -73,8 +83,8 @@ impl Lock {
         let spec = LockSpec {
             name: to_key(&self.name)?,
             sharing: self.sharing,
-            value: to_value(self.value.as_deref().unwrap_or_default())?,
-            is_election: self.value.is_some(),
+            value: to_value(&self.value)?,
+            is_election: self.is_election,
         };
         Ok(Acquire::lock(Clock::Boot.now(), spec, self.ttl, self.wait, policy))
     }

@@ -51,6 +51,7 @@ mod config;
 mod election;
 mod key_value;
 mod lease;
+mod once;
 #[doc(hidden)]
 pub mod raw;
 mod shared_methods;
@@ -59,6 +60,7 @@ pub mod tokio;
 mod txn;
 mod watch;
 
+pub use blocking::once::OnceGuard;
 pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
@@ -74,6 +76,7 @@ pub use distdb_protocol::ops::watching::EventKind;
 pub use election::Leader;
 pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
+pub use once::Once;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};
 

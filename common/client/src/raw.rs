@@ -28,6 +28,7 @@ pub(crate) use socket::pause_before_sending;
 pub use socket::{SocketOpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;
+use distdb_protocol::value::Value;
 
 /// Creates the generator of request ids for a new client, with a random client id.
 pub fn request_ids() -> RequestIds {
@@ -37,4 +38,11 @@ pub fn request_ids() -> RequestIds {
 /// Returns a random number from the operating system.
 pub fn random() -> u64 {
     getrandom::u64().expect("Linux has a source of randomness")
+}
+
+/// Returns HOST:PID, which shows others who holds a lock or a queue's item.
+pub fn host_and_pid() -> Value {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let text = format!("{}:{}", host.display(), std::process::id());
+    Value::try_from(text.into_bytes()).expect("a host's name is short")
 }

@@ -11,15 +11,18 @@
 //! # }
 //! ```
 
+mod driver;
 mod lease;
 mod link;
 mod multiplexer;
+mod once;
 mod pool;
 mod streams;
 
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
 pub use link::{Link, NodeLineReader};
+pub use once::OnceGuard;
 pub use streams::{Observer, Watcher};
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
 //! - [`acquire`] gets a lease and a lock, by running two of those machines.
+//! - [`once`] runs a job once per period. It sends its requests through a [`driver`].
 //!
 //! # Invariants
 //!
@@ -21,9 +22,15 @@
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod acquire;
 pub mod decode;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod driver;
 mod error;
 pub mod lease;
 pub mod lock;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod name;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod once;
 pub mod pages;
 pub mod pipeline;
 mod policy;

@@ -1,6 +1,7 @@
 //! The arguments that `once`, `queue`, `register`, `render` and `exec` share.
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::name;
 use distdb_protocol::ops::keys::Read;
 
 use crate::term::flags::FreshnessFlags;
@@ -25,18 +26,9 @@ impl FirstReadFlags {
     }
 }
 
-/// The longest name of a job, queue or service. It leaves room for the other parts of their keys.
-const NAME_BYTES_MAX: usize = 256;
-
-/// Parses a name that becomes one part of a key. Slashes are refused, because the keys of one name
-/// could then lie among those of another.
+/// Parses the name of a job, queue or service.
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    let is_part = !text.contains(|character: char| character == '/' || character.is_control());
-    if is_part && (1..=NAME_BYTES_MAX).contains(&text.strip_suffix(".failed").unwrap_or(text).len())
-    {
-        return Ok(text.to_owned());
-    }
-    Err(format!("expected 1 to {NAME_BYTES_MAX} bytes without a slash or control characters"))
+    name::check(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// Parses a shell command. An empty one, as from an unset variable, is refused because it would

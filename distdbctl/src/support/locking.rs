@@ -2,12 +2,15 @@
 //! `once` use all of this module; `queue` and `register` use only the lease and the supervision.
 
 pub(crate) mod claim;
+mod driver;
 pub(crate) mod flags;
 pub(crate) mod held_lease;
 mod holder;
 mod stdin_hold;
 pub(crate) mod supervised_child;
 pub(crate) mod unlogged;
+
+pub(crate) use distdb_client::raw::host_and_pid;
 
 use std::time::Duration;
 
@@ -17,7 +20,6 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Claimed;
-use distdb_protocol::value::Value;
 use nix::sys::signal::Signal;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
@@ -36,13 +38,6 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::inherited;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
-
-/// HOST:PID, the default value of a lock, which shows others who holds it.
-pub(crate) fn host_and_pid() -> Value {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let text = format!("{}:{}", host.display(), std::process::id());
-    Value::try_from(text.into_bytes()).expect("a host's name is short")
-}
 
 /// A lock that this process holds, with its lease and its fencing token.
 pub(crate) struct AcquiredLock {

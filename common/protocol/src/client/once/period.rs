@@ -7,13 +7,12 @@
 
 use std::time::{Duration, SystemTime};
 
-/// The run history of a job of `distdbctl once`, which runs the job once per period (`--per`). It
-/// is stored in the cluster.
+/// The run history of a job that runs once per period. It is stored in the cluster.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastRunPeriods {
-    /// The start of the last `--per` period in which the job succeeded.
+    /// The start of the last period in which the job succeeded.
     pub(super) done: Option<SystemTime>,
-    /// The start of the last `--per` period in which the job was started, successfully or not.
+    /// The start of the last period in which the job was started, successfully or not.
     pub(super) tried: Option<SystemTime>,
 }
 
@@ -22,7 +21,7 @@ impl LastRunPeriods {
     /// current period of length `per`. Otherwise returns the period's start, to record with the
     /// run.
     ///
-    /// `called` is when this `once` process started, and `now` is when it got the lock.
+    /// `called` is when `once` was called, and `now` is when it got the lock.
     pub(super) fn due(
         &self,
         per: Duration,

@@ -1,0 +1,45 @@
+//! Sends the requests of `once` and of queues for the blocking client.
+
+use std::time::Duration;
+
+use distdb_protocol::client::Error;
+use distdb_protocol::client::driver::Driver;
+use distdb_protocol::ops::request::{Call, Request};
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::blocking::{Client, UnixSocketNodeLink};
+use crate::raw::Deadline;
+use crate::shared_methods::{SharedSession, result};
+
+/// A driver with a connection of its own, so that a guard need not borrow its client.
+#[derive(Debug)]
+pub(super) struct BlockingDriver {
+    pub(super) link: UnixSocketNodeLink,
+    pub(super) session: SharedSession,
+}
+
+impl BlockingDriver {
+    pub(super) fn of(client: &Client) -> Self {
+        Self { link: client.another(), session: client.session.clone() }
+    }
+}
+
+impl Driver for BlockingDriver {
+    async fn send(&mut self, mut call: Call) -> Result<Vec<u8>, Error> {
+        let is_of_session = call.request.is_write() && self.session.prepare(&mut call);
+        let outcome = self.link.run::<IgnoredAny>(self.link.attempts(call, self.link.deadline()));
+        if is_of_session {
+            self.session.record(&outcome);
+        }
+        outcome.map(|(_, line)| line)
+    }
+
+    async fn conclude<R: DeserializeOwned>(
+        &mut self,
+        request: Request,
+        ttl: Duration,
+    ) -> Result<R, Error> {
+        let deadline = self.link.deadline().max(Deadline::after(ttl));
+        Ok(result(self.link.run(self.link.lasting_attempts(Call::new(request), deadline))?.0))
+    }
+}

@@ -1,0 +1,34 @@
+//! Sends the requests of `once` and of queues for the tokio client.
+
+use std::time::Duration;
+
+use distdb_protocol::client::Error;
+use distdb_protocol::client::driver::Driver;
+use distdb_protocol::ops::request::{Call, Request};
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::tokio::Client;
+
+#[derive(Debug)]
+pub(super) struct TokioDriver(pub(super) Client);
+
+impl Driver for TokioDriver {
+    async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
+        let client = &self.0;
+        // A read bypasses the session, which would allow an outdated answer.
+        let outcome = if call.request.is_write() {
+            client.request::<IgnoredAny>(call).await
+        } else {
+            client.pool.run(call, client.policy).await
+        };
+        outcome.map(|(_, line)| line)
+    }
+
+    async fn conclude<R: DeserializeOwned>(
+        &mut self,
+        request: Request,
+        ttl: Duration,
+    ) -> Result<R, Error> {
+        self.0.with_timeout(self.0.policy.timeout.max(ttl)).request_result(request).await
+    }
+}
