@@ -3,6 +3,7 @@
 mod driver;
 mod lease;
 pub(crate) mod once;
+pub(crate) mod queue;
 
 pub use lease::{Lease, LockGuard};
 

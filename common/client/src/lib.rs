@@ -28,6 +28,28 @@
 //! `tokio::Client`, which has the same operations and keeps many requests in flight on one
 //! connection.
 //!
+//! # Jobs and queues
+//!
+//! [`Client::once`] and [`Client::queue`] share their keys with the commands `distdbctl once` and
+//! `distdbctl queue`. Work counts as done only when its guard is completed, so it runs at least
+//! once.
+//!
+//! ```no_run
+//! # use std::time::Duration;
+//! # use distdb_client::{Client, Error, Take};
+//! # fn example(client: &Client, send: fn(&[u8]) -> bool) -> Result<(), Error> {
+//! let mails = client.queue("mails")?;
+//! if let Some(run) = client.once("report", Duration::from_secs(24 * 3_600))? {
+//!     mails.push("the daily report")?;
+//!     run.complete()?;
+//! }
+//! while let Some(item) = mails.take(Take::new().retry_after(Duration::from_secs(10)))? {
+//!     if send(item.value()) { item.complete()? } else { item.fail()? }
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # When nodes fail
 //!
 //! - A request is retried until its timeout, through an election or a restart of the daemon, and at
@@ -52,6 +74,7 @@ mod election;
 mod key_value;
 mod lease;
 mod once;
+mod queue;
 #[doc(hidden)]
 pub mod raw;
 mod shared_methods;
@@ -61,6 +84,7 @@ mod txn;
 mod watch;
 
 pub use blocking::once::OnceGuard;
+pub use blocking::queue::{Queue, QueueItem};
 pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
@@ -77,6 +101,7 @@ pub use election::Leader;
 pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use once::Once;
+pub use queue::Take;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};
 

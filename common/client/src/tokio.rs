@@ -17,12 +17,14 @@ mod link;
 mod multiplexer;
 mod once;
 mod pool;
+mod queue;
 mod streams;
 
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
 pub use link::{Link, NodeLineReader};
 pub use once::OnceGuard;
+pub use queue::{Queue, QueueItem};
 pub use streams::{Observer, Watcher};
 
 use std::sync::Arc;

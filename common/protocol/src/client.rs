@@ -9,7 +9,8 @@
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
 //! - [`acquire`] gets a lease and a lock, by running two of those machines.
-//! - [`once`] runs a job once per period. It sends its requests through a [`driver`].
+//! - [`once`] runs a job once per period, and [`queue`] pushes and takes items. Both send their
+//!   requests through a [`driver`].
 //!
 //! # Invariants
 //!
@@ -34,6 +35,8 @@ pub mod once;
 pub mod pages;
 pub mod pipeline;
 mod policy;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod queue;
 pub mod retry;
 pub mod session;
 #[cfg(test)]

@@ -15,12 +15,16 @@ use crate::shared_methods::{SharedSession, result};
 #[derive(Debug)]
 pub(super) struct BlockingDriver {
     pub(super) link: UnixSocketNodeLink,
-    pub(super) session: SharedSession,
+    session: SharedSession,
 }
 
 impl BlockingDriver {
     pub(super) fn of(client: &Client) -> Self {
         Self { link: client.another(), session: client.session.clone() }
+    }
+
+    pub(super) fn another(&self) -> Self {
+        Self { link: self.link.another(), session: self.session.clone() }
     }
 }
 

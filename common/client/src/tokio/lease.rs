@@ -1,5 +1,6 @@
 //! Leases and locks for the tokio client. A background task renews each lease.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use distdb_protocol::client::acquire::{Acquire, Event, Step};
@@ -8,7 +9,8 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
-use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::request::{Call, Request};
+use serde::de::IgnoredAny;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -75,6 +77,12 @@ impl Lease {
         let outcome = revoke(self.owner.client.clone(), self.owner.id).await;
         self.owner.is_revoked = true;
         outcome
+    }
+
+    /// Stops renewing the lease, and returns the request that the caller must send to revoke it.
+    pub(super) fn into_revocation(mut self) -> Request {
+        self.owner.is_revoked = true;
+        lease::revoke(self.owner.id).request
     }
 }
 
@@ -143,39 +151,42 @@ struct RevokeLeaseOnDrop {
 
 impl Drop for RevokeLeaseOnDrop {
     fn drop(&mut self) {
-        if self.is_revoked {
-            return;
-        }
-        let revocation =
-            PendingLeaseRevocation { id: self.id, client: self.client.clone(), is_done: false };
-        match Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn(revocation.run())),
-            Err(_) => drop(revocation),
+        if !self.is_revoked {
+            clean_up(&self.client, vec![lease::revoke(self.id).request]);
         }
     }
 }
 
-/// The revocation of a lease whose handle was dropped. It normally runs as a tokio task. If the
-/// runtime shuts down and drops that task unfinished, this type's `Drop` revokes the lease with a
-/// blocking request.
-struct PendingLeaseRevocation {
-    id: LeaseId,
+/// Sends `requests` one after the other in the background, for a value that is being dropped. Each
+/// must be safe to repeat. Failures are ignored, as a lease expires by itself.
+pub(super) fn clean_up(client: &Client, requests: Vec<Request>) {
+    let cleanup = PendingCleanup { requests: requests.into(), client: client.clone() };
+    match Handle::try_current() {
+        Ok(runtime) if !cleanup.requests.is_empty() => drop(runtime.spawn(cleanup.run())),
+        Ok(_) | Err(_) => drop(cleanup),
+    }
+}
+
+/// The requests of [`clean_up`] that are not answered yet. They normally run in a tokio task. If
+/// the runtime shuts down and drops that task unfinished, this type's `Drop` sends them, blocking.
+struct PendingCleanup {
+    requests: VecDeque<Request>,
     client: Client,
-    is_done: bool,
 }
 
-impl PendingLeaseRevocation {
+impl PendingCleanup {
     async fn run(mut self) {
-        // If the revocation fails, the lease expires by itself.
-        let _ = revoke(self.client.clone(), self.id).await;
-        self.is_done = true;
+        while let Some(request) = self.requests.front() {
+            let _ = self.client.request::<IgnoredAny>(Call::new(request.clone())).await;
+            self.requests.pop_front();
+        }
     }
 }
 
-impl Drop for PendingLeaseRevocation {
+impl Drop for PendingCleanup {
     fn drop(&mut self) {
         let Client { pool, policy, .. } = &self.client;
-        if self.is_done
+        if self.requests.is_empty()
             || lock(&pool.skip_revocations_until).is_some_and(|until| !until.remaining().is_zero())
         {
             return;
@@ -185,9 +196,12 @@ impl Drop for PendingLeaseRevocation {
         if link.connect(Awaits::Nobody, deadline).is_err() {
             return;
         }
-        let outcome = link.run::<Revoked>(link.lasting_attempts(lease::revoke(self.id), deadline));
-        if outcome.is_err_and(|error| !error.is_lease_over()) {
-            *lock(&pool.skip_revocations_until) = Some(Deadline::after(policy.timeout));
+        for request in self.requests.drain(..) {
+            let outcome =
+                link.run::<IgnoredAny>(link.lasting_attempts(Call::new(request), deadline));
+            if outcome.is_err_and(|error| !error.is_lease_over()) {
+                *lock(&pool.skip_revocations_until) = Some(Deadline::after(policy.timeout));
+            }
         }
     }
 }

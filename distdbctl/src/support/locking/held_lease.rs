@@ -15,7 +15,6 @@ use distdb_protocol::ops::locks::{Claimant, NamedLease, Unlock};
 use distdb_protocol::ops::reply::{Lease, Revoked, Unlocked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
-use serde::de::DeserializeOwned;
 
 use crate::process::boottime::BootClockInstant;
 use crate::process::stopping::KillDeadlines;
@@ -111,20 +110,6 @@ impl HeldLease {
             waiting::until_readable_by(self.as_fd(), Some(wake_at));
         }
         Ok(())
-    }
-
-    /// Sends the request that stores the result of the user's command, as for `once` or a queue's
-    /// job. It is retried for at least the lease's TTL, because without a stored result the command
-    /// would be run again.
-    pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
-        let reply = self.client.another().call_until(request, self.request_deadline())?;
-        Ok(reply.result.expect("it is good news"))
-    }
-
-    /// Returns the deadline for a request that starts now: after the client's timeout or the
-    /// lease's TTL, whichever is longer.
-    pub(crate) fn request_deadline(&self) -> Deadline {
-        Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
     }
 
     /// Returns the time of the lease's next keep-alive or timeout. Call [`Self::turn`] then, even

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
+use distdb_protocol::client::queue::DELAY_MIN;
 
 use crate::support::flags::{IdempotencyFlag, ValueSourceArgs};
 use crate::support::job_flags::name;
@@ -62,10 +63,6 @@ pub(crate) struct QueueTakeArgs {
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
-
-/// The shortest `--retry-after`. A delay is implemented as a lease, and the cluster grants no
-/// shorter lease.
-const DELAY_MIN: Duration = Duration::from_millis(100);
 
 fn delay(text: &str) -> Result<Duration, String> {
     let delay = duration_or_zero(text)?;

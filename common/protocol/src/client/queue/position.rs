@@ -8,11 +8,11 @@
 //! worker therefore stays, until a worker behind it sees that an item remains unclaimed, takes it,
 //! and removes all keys ahead of its own. A living worker that loses its key joins the line again.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use distdb_protocol::key::Key;
-
-use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
+use crate::client::queue::assignment::QueueItemsAndWaiters;
+use crate::key::Key;
+use crate::time::Time;
 
 /// How long an idle worker waits for the workers ahead of it in line to take a free item. After
 /// that, it presumes them dead and takes the item itself. The wait is longer if writes are slow.
@@ -38,7 +38,7 @@ pub(super) enum IdleWorkerAction {
     WatchQueue,
     /// Wait for this worker's predecessor to leave the waiting list of idle workers. The fields are
     /// the predecessor's key and the deadline of the wait.
-    WatchAhead(Key, Instant),
+    WatchAhead(Key, Time),
 }
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(super) struct IdleWorkerPosition {
     /// Used to detect that the first worker in the line of idle workers is dead. Holds
     /// `((that worker's key, the oldest unclaimed item), unchanged since)`. If the pair stays
     /// unchanged for too long, the worker is presumed dead.
-    front: Option<((Key, Option<Key>), Instant)>,
+    front: Option<((Key, Option<Key>), Time)>,
 }
 
 impl IdleWorkerPosition {
@@ -61,7 +61,7 @@ impl IdleWorkerPosition {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
 
-    pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters, now: Instant) -> IdleWorkerAction {
+    pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters, now: Time) -> IdleWorkerAction {
         let ahead = view.idle_workers.split(|key| *key == self.key).next().unwrap_or_default();
         if view.unassigned_items().len() > ahead.len() {
             return IdleWorkerAction::Take { overtaken: Vec::new() };
@@ -96,7 +96,7 @@ mod tests {
     fn as_many_workers_wake_as_there_are_items_without_a_ticket() {
         let view = view(&["1", "2", "3"], &["ticket"], &["a", "b", "c"]);
         let takes = |name| {
-            matches!(position(name).plan(&view, Instant::now()), IdleWorkerAction::Take { .. })
+            matches!(position(name).plan(&view, Time::default()), IdleWorkerAction::Take { .. })
         };
         assert_eq!(["a", "b", "c"].map(takes), [true, true, false]);
     }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn workers_that_leave_an_item_untouched_are_overtaken() {
         let view = view(&["1"], &[], &["a", "b", "c"]);
-        let now = Instant::now();
+        let now = Time::default();
         let mut position = position("c");
         assert!(matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(ahead, _)
                 if ahead == key("b")));
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn after_a_quiet_time_the_first_in_line_still_gets_its_chance() {
         let empty = view(&[], &[], &["a", "b"]);
-        let now = Instant::now();
+        let now = Time::default();
         let mut position = position("b");
         position.plan(&empty, now);
         assert_eq!(position.plan(&empty, now + LATER), IdleWorkerAction::WatchQueue);

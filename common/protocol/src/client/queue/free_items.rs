@@ -7,17 +7,16 @@
 //! Limit: a `taken/` key that has neither an item nor a `tries/` key hides one free item until it
 //! expires. That happens only if somebody deletes both of those keys by hand.
 
-use distdb_protocol::key::Key;
-use distdb_protocol::ops::failure::ErrorCode;
-use distdb_protocol::ops::keys::{Moment, Range, Read};
-use distdb_protocol::ops::reply::List;
-use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::scan::{Page, Scan};
-use distdb_protocol::ops::span::Span;
-
-use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
+use crate::client::Error;
+use crate::client::driver::{Driver, call};
+use crate::client::queue::{ID_DIGITS, QueueKeys, list};
+use crate::key::Key;
+use crate::ops::failure::ErrorCode;
+use crate::ops::keys::{Moment, Range, Read};
+use crate::ops::reply::List;
+use crate::ops::request::Request;
+use crate::ops::scan::{Page, Scan};
+use crate::ops::span::Span;
 
 /// The search for free queue items bisects a range of ids until it is cheap enough to list. That is
 /// the case once the list would return at most this many taken items for each useful free one.
@@ -26,28 +25,28 @@ const LISTED_MAX: u64 = 48;
 
 /// Returns the keys of up to `wanted` free items, oldest first. They are read at `revision`, unless
 /// that has been compacted.
-pub(super) fn oldest(
-    client: &mut CliNodeClient,
+pub(super) async fn oldest(
+    driver: &mut impl Driver,
     queue: &QueueKeys,
     revision: Option<u64>,
     wanted: usize,
-) -> Result<Vec<Key>, CliError> {
-    let mut search = FreeItemSearch { client, queue, revision, wanted, found: Vec::new() };
-    match search.run() {
+) -> Result<Vec<Key>, Error> {
+    let mut search = FreeItemSearch { driver, queue, revision, wanted, found: Vec::new() };
+    match search.run().await {
         // The revision was compacted, so search again in the current data. The search's requests
         // may then see different revisions. At worst, one attempt to claim an item then fails.
-        Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
+        Err(error) if error.code() == Some(ErrorCode::Compacted) => {
             search.revision = None;
             search.found.clear();
-            search.run()?;
+            search.run().await?;
         }
         outcome => outcome?,
     }
     Ok(search.found)
 }
 
-struct FreeItemSearch<'a> {
-    client: &'a mut CliNodeClient,
+struct FreeItemSearch<'a, D> {
+    driver: &'a mut D,
     queue: &'a QueueKeys,
     revision: Option<u64>,
     wanted: usize,
@@ -68,27 +67,25 @@ struct KeyCounts {
     taken: u64,
 }
 
-impl FreeItemSearch<'_> {
-    fn run(&mut self) -> Result<(), CliError> {
+impl<D: Driver> FreeItemSearch<'_, D> {
+    async fn run(&mut self) -> Result<(), Error> {
         let all = self.range("taken/", &IdRange::default());
         let head: List =
-            self.client.call(&Request::List(Range { limit: Some(LISTED_MAX), ..all }))?;
+            call(self.driver, Request::List(Range { limit: Some(LISTED_MAX), ..all })).await?;
         let next = head.next.map(|key| self.queue.id(&key).to_owned());
         let taken: Vec<_> = head.items.into_iter().map(|item| item.key).collect();
-        self.list_except(&IdRange { start: String::new(), end: next.clone() }, &taken)?;
+        self.list_except(&IdRange { start: String::new(), end: next.clone() }, &taken).await?;
         let Some(start) = next.filter(|_| self.missing() > 0) else { return Ok(()) };
-        let Some(end) = self.end_of_taken()? else {
-            return self.list(&IdRange { start, end: None });
+        let Some(end) = self.end_of_taken().await? else {
+            return self.list(&IdRange { start, end: None }).await;
         };
-        let among_taken = IdRange { start, end: Some(end.clone()) };
-        let counts = self.counts(&among_taken)?;
-        self.search(&among_taken, counts)?;
-        self.list_except(&IdRange { start: end, end: None }, &[])
+        self.search(IdRange { start, end: Some(end.clone()) }).await?;
+        self.list_except(&IdRange { start: end, end: None }, &[]).await
     }
 
     /// Returns the id after the highest one that a worker has taken; all items from there on are
     /// free. `None` means that no such id was found, so the caller must list the remaining items.
-    fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
+    async fn end_of_taken(&mut self) -> Result<Option<String>, Error> {
         // The caller uses the result to search by comparing key counts from several requests. That
         // works only if all of them read the same revision.
         if self.revision.is_none() {
@@ -101,53 +98,59 @@ impl FreeItemSearch<'_> {
         scan.revision = self.revision;
         scan.read = Some(Read::Session);
         scan.min_revision = self.revision;
-        let page: Page = self.client.call(&Request::Scan(scan))?;
+        let page: Page = call(self.driver, Request::Scan(scan)).await?;
         let last = page.items.first().and_then(|item| number_of(self.queue.id(&item.key)));
         Ok(last.map(|number| QueueKeys::id_of(number + 1)).filter(|id| id.len() == ID_DIGITS))
     }
 
     /// Searches the id range `ids` for items that no worker has taken, and adds them to `found`. It
-    /// bisects the range recursively, at most 40 levels deep.
-    fn search(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<(), CliError> {
-        if self.missing() == 0 || self.is_all_taken(ids, counts)? {
-            return Ok(());
+    /// bisects the range, at most 40 levels deep.
+    async fn search(&mut self, ids: IdRange) -> Result<(), Error> {
+        let counts = self.counts(&ids).await?;
+        // The ranges that are left to search, with the oldest last.
+        let mut ranges = vec![(ids, counts)];
+        while let Some((ids, counts)) = ranges.pop().filter(|_| self.missing() > 0) {
+            if self.is_all_taken(&ids, counts).await? {
+                continue;
+            }
+            let gain = counts.items.saturating_sub(counts.taken).clamp(1, self.missing() as u64);
+            let is_worth_listing = counts.taken <= gain * LISTED_MAX;
+            let Some((older, newer)) = ids.halves().filter(|_| !is_worth_listing) else {
+                self.list(&ids).await?;
+                continue;
+            };
+            let of_older = self.counts(&older).await?;
+            let of_newer = KeyCounts {
+                items: counts.items.saturating_sub(of_older.items),
+                taken: counts.taken.saturating_sub(of_older.taken),
+            };
+            ranges.extend([(newer, of_newer), (older, of_older)]);
         }
-        let gain = counts.items.saturating_sub(counts.taken).clamp(1, self.missing() as u64);
-        let is_worth_listing = counts.taken <= gain * LISTED_MAX;
-        let Some((older, newer)) = ids.halves().filter(|_| !is_worth_listing) else {
-            return self.list(ids);
-        };
-        let of_older = self.counts(&older)?;
-        let of_newer = KeyCounts {
-            items: counts.items.saturating_sub(of_older.items),
-            taken: counts.taken.saturating_sub(of_older.taken),
-        };
-        self.search(&older, of_older)?;
-        self.search(&newer, of_newer)
+        Ok(())
     }
 
-    fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
+    async fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, Error> {
         // Compare the number of items with the number of their `taken/ID` markers. Equal counts can
         // mislead: a user may have deleted an item that awaits a retry, leaving its marker behind.
         // Its attempt counter `tries/ID` then remains too, so check that there are no more counters
         // than items.
-        Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
+        Ok(counts.items == counts.taken && self.count("tries/", ids).await? <= counts.items)
     }
 
-    fn list(&mut self, ids: &IdRange) -> Result<(), CliError> {
-        let taken = self.keys(self.range("taken/", ids))?;
-        self.list_except(ids, &taken)
+    async fn list(&mut self, ids: &IdRange) -> Result<(), Error> {
+        let taken = self.keys(self.range("taken/", ids)).await?;
+        self.list_except(ids, &taken).await
     }
 
     /// Lists the queue items in the range `ids`, and adds the free ones to `found`. `taken` has the
     /// sorted `taken/ID` keys of the items that are not free.
-    fn list_except(&mut self, ids: &IdRange, taken: &[Key]) -> Result<(), CliError> {
+    async fn list_except(&mut self, ids: &IdRange, taken: &[Key]) -> Result<(), Error> {
         let missing = self.missing();
         if missing == 0 {
             return Ok(());
         }
         let limit = Some((taken.len() + missing) as u64);
-        let items = self.keys(Range { limit, ..self.range("items/", ids) })?;
+        let items = self.keys(Range { limit, ..self.range("items/", ids) }).await?;
         let queue = self.queue;
         let is_free = |key: &Key| {
             taken.binary_search_by_key(&queue.id(key), |taken_key| queue.id(taken_key)).is_err()
@@ -160,24 +163,19 @@ impl FreeItemSearch<'_> {
         self.wanted - self.found.len()
     }
 
-    fn counts(&mut self, ids: &IdRange) -> Result<KeyCounts, CliError> {
-        let items = self.count("items/", ids)?;
-        let taken = self.count("taken/", ids)?;
+    async fn counts(&mut self, ids: &IdRange) -> Result<KeyCounts, Error> {
+        let items = self.count("items/", ids).await?;
+        let taken = self.count("taken/", ids).await?;
         Ok(KeyCounts { items, taken })
     }
 
-    fn count(&mut self, part: &str, ids: &IdRange) -> Result<u64, CliError> {
+    async fn count(&mut self, part: &str, ids: &IdRange) -> Result<u64, Error> {
         let range = Range { count_only: true, ..self.range(part, ids) };
-        Ok(self.client.call::<List>(&Request::List(range))?.count)
+        Ok(call::<List>(self.driver, Request::List(range)).await?.count)
     }
 
-    fn keys(&mut self, range: Range) -> Result<Vec<Key>, CliError> {
-        let mut keys = Vec::new();
-        self.client.pages(Request::List(range), |_, page: List| {
-            keys.extend(page.items.into_iter().map(|item| item.key));
-            Ok(())
-        })?;
-        Ok(keys)
+    async fn keys(&mut self, range: Range) -> Result<Vec<Key>, Error> {
+        Ok(list(self.driver, range).await?.0.into_iter().map(|item| item.key).collect())
     }
 
     fn range(&self, part: &str, ids: &IdRange) -> Range {

@@ -3,13 +3,13 @@
 //! The worker uses the copy only to decide when to read the queue. The copy never lacks a free
 //! item, but may have one too many, such as a deleted item whose delay has ended.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use distdb_protocol::key::Key;
-use distdb_protocol::ops::watching::{EventKind, WatchEvent};
-
-use crate::cmd::jobs::queue::QueueKeys;
-use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
+use crate::client::queue::QueueKeys;
+use crate::client::queue::assignment::QueueItemsAndWaiters;
+use crate::key::Key;
+use crate::ops::watching::{EventKind, WatchEvent};
+use crate::time::Time;
 
 /// An idle worker switches from watching a queue to polling it, which is then cheaper, once the
 /// watch events exceed this many bytes per [`PERIOD`]. That equals about 20 small queue items.
@@ -17,13 +17,14 @@ const QUIET_BYTES_MAX: usize = 32 * 1024;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
+#[derive(Debug)]
 pub(super) struct FollowedQueue {
     queue: QueueKeys,
     view: QueueItemsAndWaiters,
     /// The revision at which the queue snapshot `view` was read. Watch events up to this revision
     /// are skipped, because the snapshot already reflects them.
     read_revision: u64,
-    period_began: Instant,
+    period_began: Time,
     period_bytes: usize,
 }
 
@@ -33,7 +34,7 @@ impl FollowedQueue {
     ///
     /// `view` must list all free items. A snapshot includes more free items than there are waiting
     /// workers, if that many exist. So it is complete whenever it had no item left for this worker.
-    pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Instant) -> Option<Self> {
+    pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Time) -> Option<Self> {
         let read_revision = view.revision?;
         Some(Self { queue, view, read_revision, period_began: now, period_bytes: 0 })
     }
@@ -44,12 +45,7 @@ impl FollowedQueue {
 
     /// Updates the local copy of the queue with the watch `events`, which took `bytes` on the wire.
     /// Returns `None` if events arrive so fast that polling the queue is cheaper.
-    pub(super) fn after(
-        mut self,
-        events: &[WatchEvent],
-        bytes: usize,
-        now: Instant,
-    ) -> Option<Self> {
+    pub(super) fn after(mut self, events: &[WatchEvent], bytes: usize, now: Time) -> Option<Self> {
         if now >= self.period_began + PERIOD {
             self.period_began = now;
             self.period_bytes = 0;
@@ -154,7 +150,7 @@ mod tests {
 
     #[test]
     fn large_items_make_a_queue_busy_only_if_they_come_together() {
-        let now = Instant::now();
+        let now = Time::default();
         let large = 1 << 20;
         let follows = |pause| {
             let mut pushes = (0..3).map(|count| now + pause * count);
@@ -164,13 +160,13 @@ mod tests {
     }
 
     fn view_after(events: &[WatchEvent]) -> QueueItemsAndWaiters {
-        let now = Instant::now();
+        let now = Time::default();
         followed(now).after(events, 0, now).unwrap().view
     }
 
-    fn followed(now: Instant) -> FollowedQueue {
+    fn followed(now: Time) -> FollowedQueue {
         let view = QueueItemsAndWaiters { revision: Some(READ_REVISION), ..Default::default() };
-        FollowedQueue::new(QueueKeys::named("jobs"), view, now).unwrap()
+        FollowedQueue::new(QueueKeys::named("jobs").unwrap(), view, now).unwrap()
     }
 
     fn event(kind: &str, name: &str, revision: u64) -> WatchEvent {
@@ -179,6 +175,6 @@ mod tests {
     }
 
     fn key(name: &str) -> Key {
-        QueueKeys::named("jobs").key(name, "")
+        QueueKeys::named("jobs").unwrap().key(name, "")
     }
 }

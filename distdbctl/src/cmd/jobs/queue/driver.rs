@@ -1,0 +1,106 @@
+//! The connections, the lease and the signals of `queue take`.
+
+use std::time::Duration;
+
+use distdb_client::raw::Clock;
+use distdb_protocol::client::queue::{Notice, TakeDriver};
+use distdb_protocol::client::watch::{Event, Watches};
+use distdb_protocol::client::{Error, Machine};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::time::Time;
+
+use crate::cmd::jobs::queue::flags::QueueTakeArgs;
+use crate::cmd::jobs::queue::job;
+use crate::process::signals::UnixSignalReader;
+use crate::process::waiting;
+use crate::support::locking;
+use crate::support::locking::held_lease::HeldLease;
+use crate::term::client::CliNodeClient;
+use crate::term::outage::OutageReporter;
+use crate::term::output::CliOutputStreams;
+
+pub(super) struct CliTakeDriver<'a> {
+    pub(super) client: CliNodeClient,
+    pub(super) watch_client: CliNodeClient,
+    /// The lease that the worker holds while it requests or processes an item.
+    pub(super) held_lease: Option<HeldLease>,
+    pub(super) outage: OutageReporter,
+    pub(super) args: &'a QueueTakeArgs,
+    pub(super) signals: &'static UnixSignalReader,
+    pub(super) output: &'a CliOutputStreams,
+}
+
+impl TakeDriver for CliTakeDriver<'_> {
+    type Requests = CliNodeClient;
+
+    fn requests(&mut self) -> &mut CliNodeClient {
+        &mut self.client
+    }
+
+    fn now(&self) -> Time {
+        Clock::Monotonic.now()
+    }
+
+    fn lease(&self) -> Option<LeaseId> {
+        self.held_lease.as_ref().map(|held_lease| held_lease.id)
+    }
+
+    async fn fresh_lease(&mut self, ttl: Duration) -> Result<LeaseId, Error> {
+        let held_lease = match &mut self.held_lease {
+            Some(held_lease) => held_lease,
+            none => none.insert(HeldLease::begin(self.client.another(), ttl)?),
+        };
+        held_lease.freshen()?;
+        Ok(held_lease.id)
+    }
+
+    async fn release(&mut self) {
+        if let Some(held_lease) = self.held_lease.take() {
+            locking::release_lease(held_lease, None, self.output);
+        }
+    }
+
+    fn abandon(&mut self) {
+        if let Some(held_lease) = self.held_lease.take() {
+            held_lease.abandon();
+        }
+    }
+
+    async fn next_event(
+        &mut self,
+        watches: &mut Watches,
+        until: Option<Time>,
+    ) -> Result<Option<Event>, Error> {
+        let clock = Clock::Monotonic;
+        while !self.is_interrupted() {
+            let event = self.watch_client.turn(watches, clock)?;
+            if event.is_some() || until.is_some_and(|until| clock.now() >= until) {
+                return Ok(event);
+            }
+            let wake_at = watches.wake_at().into_iter().chain(until).min();
+            let fds = self.watch_client.as_fd().into_iter().chain([self.signals.as_fd()]);
+            waiting::until_readable_by(fds, wake_at.map(|at| clock.instant(at)));
+        }
+        Ok(None)
+    }
+
+    fn close_watches(&mut self) {
+        self.watch_client = self.watch_client.another();
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.signals.ending().is_some()
+    }
+
+    fn report(&mut self, notice: Notice<'_>) -> Result<(), Error> {
+        match notice {
+            Notice::Outage(error) => {
+                let error = error.clone().into();
+                self.outage.tolerate(error, "to resume", &self.client.globals, self.output)?;
+            }
+            Notice::Reachable => drop(self.outage.end()),
+            Notice::Moved(id) => self.output.note(&job::moved_note(id, self.args)),
+        }
+        Ok(())
+    }
+}
