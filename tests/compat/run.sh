@@ -35,6 +35,9 @@ step_rolling() {
 
 step_jobs() {
     beside_release jobs.bats
+    .ci/tools cargo cc
+    DISTDB_SCRIPT_BIN=$cache/$latest/bin RUSTC_WRAPPER=${RUSTC_WRAPPER:-$root/tests/rustc.sh} \
+        cargo test --quiet --locked --workspace --test all client_jobs::a_program_and_a_script
 }
 
 step_manual() {
