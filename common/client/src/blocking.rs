@@ -1,6 +1,8 @@
 //! The blocking client.
 
+mod background;
 mod driver;
+pub(crate) mod follow;
 mod lease;
 pub(crate) mod once;
 pub(crate) mod queue;

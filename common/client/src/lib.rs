@@ -71,6 +71,7 @@
 mod blocking;
 mod config;
 mod election;
+mod follow;
 mod key_value;
 mod lease;
 mod once;
@@ -83,6 +84,7 @@ pub mod tokio;
 mod txn;
 mod watch;
 
+pub use blocking::follow::Follower;
 pub use blocking::once::OnceGuard;
 pub use blocking::queue::{Queue, QueueItem};
 pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
@@ -98,6 +100,7 @@ pub use distdb_protocol::ops::failure::{Applied, ErrorCode};
 pub use distdb_protocol::ops::request::op;
 pub use distdb_protocol::ops::watching::EventKind;
 pub use election::Leader;
+pub use follow::Snapshot;
 pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use once::Once;

@@ -12,6 +12,7 @@
 //! ```
 
 mod driver;
+mod follow;
 mod lease;
 mod link;
 mod multiplexer;
@@ -20,6 +21,7 @@ mod pool;
 mod queue;
 mod streams;
 
+pub use follow::Follower;
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
 pub use link::{Link, NodeLineReader};

@@ -11,6 +11,7 @@
 //! - [`acquire`] gets a lease and a lock, by running two of those machines.
 //! - [`once`] runs a job once per period, and [`queue`] pushes and takes items. Both send their
 //!   requests through a [`driver`].
+//! - [`follow`] keeps a copy of the keys with a prefix current.
 //!
 //! # Invariants
 //!
@@ -26,6 +27,7 @@ pub mod decode;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod driver;
 mod error;
+pub mod follow;
 pub mod lease;
 pub mod lock;
 #[doc(hidden)] // Only for distdb's own clients.

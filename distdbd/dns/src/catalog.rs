@@ -11,7 +11,7 @@ pub(crate) const PREFIX: &str = "services/";
 /// The instances of all registered services.
 ///
 /// Invariant: every service has at least one instance.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct ServiceCatalog {
     /// Maps each service's name, encoded by [`path`], to its instances' keys and addresses.
     services: BTreeMap<Vec<u8>, BTreeMap<String, InstanceAddress>>,
@@ -57,10 +57,6 @@ impl ServiceCatalog {
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;
         let is_exact = next.strip_prefix(path)?.is_empty();
         Some(if is_exact { instances.values().cloned().collect() } else { Vec::new() })
-    }
-
-    pub(crate) fn skips(&self, key: &str) -> bool {
-        self.skipped.contains(key)
     }
 
     /// Returns the numbers of services, instances and skipped keys.

@@ -15,7 +15,6 @@ mod datagram;
 mod route;
 mod server;
 mod transport;
-mod visible_keys;
 mod zone;
 
 use std::future::ready;
@@ -25,7 +24,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context;
-use distdb_client::Client;
 use distdb_input::address::UnresolvedHost;
 use distdb_input::flags;
 use distdb_service::server::{ShutdownSignals, notify};
@@ -87,7 +85,7 @@ fn run(args: &DnsArgs) -> anyhow::Result<()> {
 
 async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen().context("can't handle signals")?;
-    let client = Client::new(args.config()?);
+    let config = args.config()?;
     let server = Arc::new(DnsServer::new(args.domain.clone(), args.ttl, args.max_records));
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics {
@@ -119,7 +117,7 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
             tracing::warn!("anyone who can reach {bound} can look up the addresses of services");
         }
     }
-    tasks.spawn_blocking(move || catalog_watch::run(&client, &server));
+    tasks.spawn_blocking(move || catalog_watch::run(&config, &server));
     notify(&[NotifyState::Ready]);
     tokio::select! {
         signal = signals.next() => tracing::info!(signal, "stopping"),

@@ -44,4 +44,10 @@ impl Item {
             lease: None,
         }
     }
+
+    /// Returns the value, whether it is text or not. It is empty if the item has only metadata.
+    pub fn value_bytes(&self) -> &[u8] {
+        let text = self.value.as_ref().map(TextBytes::as_bytes);
+        text.or(self.value_b64.as_ref().map(Base64Bytes::as_bytes)).unwrap_or_default()
+    }
 }

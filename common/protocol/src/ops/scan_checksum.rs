@@ -4,7 +4,6 @@
 //! etcd's API. Operators compare it between members of different versions, so its definition must
 //! never change.
 
-use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::item::Item;
 use crate::ops::scan::Page;
 
@@ -30,13 +29,11 @@ impl Page {
 /// Appends `item` to `to` as etcd's protobuf message `KeyValue`, followed by the message's length
 /// as a varint. Returns the offset of that varint in `to`.
 fn encode(item: &Item, to: &mut Vec<u8>) -> usize {
-    let text = item.value.as_ref().map(TextBytes::as_bytes);
-    let value = text.or(item.value_b64.as_ref().map(Base64Bytes::as_bytes));
     bytes_field(1, item.key.as_bytes(), to);
     number_field(2, item.create_revision, to);
     number_field(3, item.mod_revision, to);
     number_field(4, item.version, to);
-    bytes_field(5, value.unwrap_or_default(), to);
+    bytes_field(5, item.value_bytes(), to);
     number_field(6, item.lease.map_or(0, |lease| lease.0), to);
     let length = to.len();
     varint(length as u64, to);

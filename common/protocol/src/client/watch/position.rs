@@ -6,7 +6,8 @@ use crate::identity::ClusterId;
 use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::watching::{WatchBegun, WatchEvent};
+use crate::ops::range_watch::{KeyMeta, RangeEvent};
+use crate::ops::watching::{Events, WatchBegun, WatchEvent};
 
 /// The most bytes of one revision that are buffered so that its changes are delivered together. A
 /// larger revision is delivered in parts.
@@ -19,6 +20,9 @@ pub struct Changes {
     /// The changes. In raft mode, these are all changes of one revision, unless the revision is so
     /// large that it is delivered in parts.
     pub events: Vec<WatchEvent>,
+    /// In raft mode, the key's metadata after each of `events`. Only `watch_range` reports it, and
+    /// only for a put.
+    pub metas: Vec<Option<KeyMeta>>,
     /// The watch has delivered all changes to raft-mode keys up to this revision.
     pub revision: u64,
     /// The replication mode of the changed keys if it is causal or broadcast; `None` for raft mode.
@@ -98,7 +102,8 @@ impl WatchPosition {
         bytes: usize,
     ) -> Changes {
         self.delivered.keep_new_events(&mut events, (mode, more, revision));
-        Changes { events, revision: self.delivered_revision(), mode: Some(mode), bytes }
+        let revision = self.delivered_revision();
+        Changes { events, metas: Vec::new(), revision, mode: Some(mode), bytes }
     }
 
     /// Handles a batch of watch events in raft mode. A revision may span several batches, which are
@@ -106,23 +111,24 @@ impl WatchPosition {
     /// awaited.
     pub(super) fn on_ordered(
         &mut self,
-        events: &[WatchEvent],
+        events: &Events,
         (more, revision): (bool, u64),
         bytes: usize,
     ) -> Option<Changes> {
         self.resume = Some(revision + u64::from(!more));
         self.seen = self.seen.max(revision);
-        let mut events = self.partial.take(events, bytes, more)?;
+        let mut events = self.partial.take(events.complete().collect(), bytes, more)?;
         let bytes = std::mem::take(&mut self.partial.bytes);
         if !more {
             self.partial = PartlyReceivedRevision::default();
         }
         if let Some((_, last)) = self.handled_up_to.take_if(|(cut, _)| *cut == revision)
-            && let Some(at) = events.iter().position(|event| event.key == last)
+            && let Some(at) = events.iter().position(|change| change.event.key == last)
         {
             events.drain(..=at);
         }
-        Some(Changes { events, revision: self.delivered_revision(), mode: None, bytes })
+        let (events, metas) = events.into_iter().map(|change| (change.event, change.meta)).unzip();
+        Some(Changes { events, metas, revision: self.delivered_revision(), mode: None, bytes })
     }
 
     /// Records that the watch has received all changes before the Raft revision `resume`, so that
@@ -164,7 +170,7 @@ impl WatchPosition {
 struct PartlyReceivedRevision {
     /// The watch events that are held back until the rest of their revision arrives. The field
     /// `bytes` is the size of the protocol lines that carried them.
-    events: Vec<WatchEvent>,
+    events: Vec<RangeEvent>,
     bytes: usize,
     /// How many changes of the current revision the application has already received. It is nonzero
     /// if the revision was too large to buffer, and so is delivered in parts.
@@ -177,10 +183,15 @@ struct PartlyReceivedRevision {
 impl PartlyReceivedRevision {
     /// Buffers a batch of watch events. `more` says that further batches of the same revision
     /// follow. Returns all buffered events once the revision is complete or the buffer is full.
-    fn take(&mut self, events: &[WatchEvent], bytes: usize, more: bool) -> Option<Vec<WatchEvent>> {
+    fn take(
+        &mut self,
+        events: Vec<RangeEvent>,
+        bytes: usize,
+        more: bool,
+    ) -> Option<Vec<RangeEvent>> {
         let known = self.repeats_to_skip.min(events.len());
         self.repeats_to_skip -= known;
-        self.events.extend_from_slice(&events[known..]);
+        self.events.extend(events.into_iter().skip(known));
         self.bytes += bytes;
         if more && self.bytes < BUFFERED_BYTES_MAX {
             return None;
@@ -209,16 +220,16 @@ mod tests {
     fn what_was_delivered_of_a_revision_is_not_delivered_again() {
         let events = ["a", "b", "c"].map(|key| {
             let event = json!({ "type": "delete", "key": key, "revision": 5 });
-            serde_json::from_value::<WatchEvent>(event).unwrap()
+            serde_json::from_value::<RangeEvent>(event).unwrap()
         });
         let mut partial = PartlyReceivedRevision::default();
         assert_eq!(
-            partial.take(&events[..1], BUFFERED_BYTES_MAX, true),
+            partial.take(events[..1].to_vec(), BUFFERED_BYTES_MAX, true),
             Some(events[..1].to_vec())
         );
-        assert_eq!(partial.take(&events[1..2], 0, true), Some(events[1..2].to_vec()));
+        assert_eq!(partial.take(events[1..2].to_vec(), 0, true), Some(events[1..2].to_vec()));
         partial.begin_again();
-        assert_eq!(partial.take(&events[..2], 1, true), None);
-        assert_eq!(partial.take(&events[2..], 1, false), Some(events[2..].to_vec()));
+        assert_eq!(partial.take(events[..2].to_vec(), 1, true), None);
+        assert_eq!(partial.take(events[2..].to_vec(), 1, false), Some(events[2..].to_vec()));
     }
 }

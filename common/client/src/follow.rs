@@ -1,0 +1,146 @@
+//! The parts of followers that the blocking and the tokio client share.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use distdb_protocol::client::follow::{Event, Follow};
+use distdb_protocol::client::watch::{PROGRESS, SILENCE_MAX};
+use distdb_protocol::client::{Error, Policy};
+use distdb_protocol::key::Key;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::Item;
+use distdb_protocol::time::Time;
+
+use crate::key_value::{Entry, invalid, to_prefix};
+use crate::raw::Clock;
+
+/// A copy that has had no update for this long is not current. A silent node is reported sooner, so
+/// this detects that the process was paused, or that its runtime has stopped.
+const UPDATE_GAP_MAX: Duration = SILENCE_MAX.saturating_add(PROGRESS);
+
+/// All entries of a [`Follower`](crate::Follower), as they were at one revision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Snapshot {
+    /// The entries, by their whole keys.
+    pub entries: BTreeMap<String, Entry>,
+    /// The entries have all changes up to this revision, and no later one.
+    pub revision: u64,
+}
+
+pub(crate) fn machine(prefix: &str, policy: Policy) -> Result<Follow, Error> {
+    Ok(Follow::new(Clock::Monotonic.now(), to_prefix(prefix)?, policy).failing_at_start())
+}
+
+/// The copy that a follower's clones read, and that its thread or task updates.
+#[derive(Debug, Default)]
+pub(crate) struct FollowedKeys {
+    pub(crate) items: BTreeMap<Key, Item>,
+    pub(crate) revision: u64,
+    /// Counts the changes of `items`, and of whether the copy is current.
+    pub(crate) generation: u64,
+    is_loaded: bool,
+    /// Whether the copy is current, or else why not. `None` until that is known of a loaded copy.
+    status: Option<Result<(), Error>>,
+    /// The time of the last event, by [`Clock::Boot`].
+    updated_at: Time,
+}
+
+impl FollowedKeys {
+    /// Applies an event of the machine. Returns whether those who wait for a change must be woken.
+    pub(crate) fn on_event(&mut self, event: Event) -> bool {
+        let was_current = self.check().is_ok();
+        self.updated_at = Clock::Boot.now();
+        let mut has_changed = false;
+        match event {
+            Event::Loaded(update) | Event::Advanced(update) => {
+                has_changed = !update.changes.is_empty();
+                self.is_loaded = true;
+                self.revision = update.revision;
+                for (key, item) in update.changes {
+                    match item {
+                        Some(item) => self.items.insert(key, item),
+                        None => self.items.remove(&key),
+                    };
+                }
+            }
+            Event::Dropped(error) => {
+                has_changed = !std::mem::take(&mut self.items).is_empty();
+                self.status = Some(Err(error));
+            }
+            Event::Current => self.status = Some(Ok(())),
+            Event::Outdated(error) => self.status = self.is_loaded.then_some(Err(error)),
+        }
+        has_changed |= was_current != self.check().is_ok();
+        self.generation += u64::from(has_changed);
+        has_changed
+    }
+
+    /// Returns whether `follow` may return: the keys are loaded, and are known to be current or not.
+    pub(crate) fn has_started(&self) -> bool {
+        self.status.is_some()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match &self.status {
+            Some(Err(error)) => Err(error.clone()),
+            Some(Ok(())) if Clock::Boot.now().since(self.updated_at) < UPDATE_GAP_MAX => Ok(()),
+            Some(Ok(())) | None => Err(invalid(ErrorCode::Timeout, "the copy gets no updates")),
+        }
+    }
+}
+
+/// Defines the methods that read the copy, once for both clients. Invoke it inside an `impl` that
+/// has a method `keys`, which locks the [`FollowedKeys`].
+macro_rules! read_methods {
+    () => {
+        /// Returns the entry for `key`, which includes the prefix. This sends no request.
+        pub fn get(&self, key: &str) -> Option<crate::Entry> {
+            let item = self.keys().items.get(key).cloned();
+            item.map(crate::Entry::of)
+        }
+
+        /// Returns the number of keys.
+        pub fn len(&self) -> usize {
+            self.keys().items.len()
+        }
+
+        /// Returns whether there are no keys.
+        pub fn is_empty(&self) -> bool {
+            self.len() == 0
+        }
+
+        /// Copies all entries. Unlike several calls of [`Self::get`], a snapshot never has only a
+        /// part of a transaction.
+        pub fn snapshot(&self) -> crate::Snapshot {
+            let keys = self.keys();
+            let items: Vec<_> = keys.items.values().cloned().collect();
+            let revision = keys.revision;
+            drop(keys);
+            let entries = items.into_iter().map(crate::Entry::of);
+            let entries = entries.map(|entry| (entry.key.clone(), entry)).collect();
+            crate::Snapshot { entries, revision }
+        }
+
+        /// Returns the revision up to which the copy has all changes.
+        pub fn revision(&self) -> u64 {
+            self.keys().revision
+        }
+
+        /// Returns whether changes arrive. If not, [`Self::check`] has the reason.
+        pub fn is_current(&self) -> bool {
+            self.check().is_ok()
+        }
+
+        /// Checks that changes arrive. The check is local, and sends no request. It takes about 3
+        /// seconds to notice a node that hangs or is cut off.
+        ///
+        /// # Errors
+        ///
+        /// Fails while the copy may be out of date. The follower keeps trying to recover.
+        pub fn check(&self) -> Result<(), crate::Error> {
+            self.keys().check()
+        }
+    };
+}
+pub(crate) use read_methods;

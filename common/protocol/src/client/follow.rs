@@ -1,0 +1,450 @@
+//! Keeps a copy of the keys with a prefix current, through restarts, compactions, restores and
+//! changes of the access rules. The keys must be in raft mode.
+//!
+//! 1. List the keys. If there is no copy yet, and the cluster gives no answer within the timeout,
+//!    list the node's own keys with a stale read. A stale read never replaces a copy, which may be
+//!    newer.
+//! 2. Watch the keys from the list's revision on. The watch resumes by itself after an outage.
+//! 3. If the watch can't continue, as after a compaction or a restore, go back to step 1.
+//!
+//! A change of the access rules hides or reveals keys without any event. So a second watch, the
+//! *sentinel*, is on the key that equals the prefix. A node denies or ends that watch unless the
+//! user may read all keys with the prefix. A client without a sentinel instead compares its copy
+//! with a checksum from the node every few seconds.
+//!
+//! # Invariants
+//!
+//! - The copy has all changes of a revision, or none.
+//! - During an outage the copy is kept. It is dropped only if the cluster goes on without this
+//!   client, because the user has lost the permission or the node was removed.
+//!
+//! *Not done*: if a longer prefix leaves raft mode, its keys are missing until the next list, which
+//! then fails.
+
+mod copy;
+#[cfg(test)]
+mod tests;
+
+pub use copy::Update;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+
+use crate::client::follow::copy::PrefixCopy;
+use crate::client::watch::{self, CONNECT_MAX, PROGRESS, Watches};
+use crate::client::{Error, Machine, Output, Patience, Policy, decode, pages, pipeline};
+use crate::key::Key;
+use crate::modes::Mode;
+use crate::ops::Id;
+use crate::ops::admin::Watch;
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::keys::{Range, Read, Selection};
+use crate::ops::range_watch::WatchRange;
+use crate::ops::reply::{Item, List};
+use crate::ops::request::{Call, Request};
+use crate::ops::span::Span;
+use crate::time::Time;
+
+/// The pause between a failure and the next list.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The time between two comparisons of the copy with the node's checksum.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The client waits this much longer than the node for a page, so that it gets the node's own
+/// timeout error, which gives the reason.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The request id of a [`CopyCheck`]. The watches on the same connection have the ids 0 and 1.
+const CHECK_ID: u64 = 2;
+
+/// An event that [`Follow`] reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// The keys were listed. The update has only the differences from the previous copy.
+    Loaded(Update),
+    /// The watch has reached a revision. The update is empty if no key has changed.
+    Advanced(Update),
+    /// The copy was dropped, for this reason. The next `Loaded` has all keys.
+    Dropped(Error),
+    /// Changes arrive, so the copy is current.
+    Current,
+    /// The copy may be out of date, for this reason. Each failed attempt to recover repeats this.
+    Outdated(Error),
+}
+
+/// A [`Machine`] that follows the keys with a prefix.
+#[derive(Debug)]
+pub struct Follow {
+    prefix: String,
+    policy: Policy,
+    /// Whether the machine fails if it can't load its first copy.
+    may_fail: bool,
+    copy: Option<PrefixCopy>,
+    phase: FollowPhase,
+    /// When the first of the lists was sent that have failed in a row.
+    failing_since: Option<Time>,
+    is_current: bool,
+    outputs: VecDeque<Output<Event>>,
+}
+
+#[derive(Debug)]
+enum FollowPhase {
+    /// The next list begins at this time.
+    Paused(Time, ListKind),
+    Listing(Box<Listing>),
+    Watching(Box<Watching>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ListKind {
+    Linearizable,
+    Stale,
+    /// A linearizable list, after the node has denied the sentinel.
+    WithoutSentinel,
+}
+
+#[derive(Debug)]
+struct Listing {
+    kind: ListKind,
+    /// The request for the page that is awaited.
+    request: Request,
+    sent_at: Time,
+    items: Vec<Item>,
+    /// The revision of the first page, at which all pages are read.
+    revision: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Watching {
+    /// The sentinel, if there is one, and then the watch of the keys.
+    watches: Watches,
+    has_sentinel: bool,
+    /// Whether the list was linearizable, and no outage has followed. The copy is then current as
+    /// soon as the watch begins.
+    is_fresh: bool,
+    /// The copy is not current before it has reached this revision, which a node has reported.
+    node_revision: u64,
+    compare_at: Option<Time>,
+    check: Option<CopyCheck>,
+}
+
+/// A request in flight that tests whether the copy is still valid.
+#[derive(Debug)]
+enum CopyCheck {
+    /// A scan for the node's checksum. Holds the request, and the checksum of the copy.
+    Checksum(Box<Request>, u32),
+    /// The request of [`watch::has_reached`].
+    Revision,
+}
+
+impl Follow {
+    /// Starts following the keys with `prefix`. The machine never fails: it retries every error.
+    pub fn new(now: Time, prefix: String, policy: Policy) -> Self {
+        Self {
+            prefix,
+            policy,
+            may_fail: false,
+            copy: None,
+            phase: FollowPhase::Paused(now, ListKind::Linearizable),
+            failing_since: None,
+            is_current: false,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Makes the machine fail if its first list is refused, or is not answered within the timeout.
+    /// After the first [`Event::Loaded`], the machine retries every error.
+    #[must_use]
+    pub fn failing_at_start(self) -> Self {
+        Self { may_fail: true, ..self }
+    }
+
+    fn emit(&mut self, event: Event) {
+        self.outputs.push_back(Output::Event(event));
+    }
+
+    fn become_outdated(&mut self, reason: Error) {
+        self.is_current = false;
+        self.emit(Event::Outdated(reason));
+    }
+
+    fn become_current(&mut self) {
+        if !std::mem::replace(&mut self.is_current, true) {
+            self.emit(Event::Current);
+        }
+    }
+
+    /// Ends the watches by closing their connection, and lists the keys again at the time `at`.
+    fn reload_at(&mut self, at: Time, kind: ListKind) {
+        self.outputs.retain(|output| !matches!(output, Output::Send(..)));
+        self.outputs.push_back(Output::Disconnect);
+        self.phase = FollowPhase::Paused(at, kind);
+    }
+
+    fn begin_list(&mut self, now: Time, kind: ListKind) {
+        let read = (kind == ListKind::Stale).then_some(Read::Stale);
+        let request = Request::List(Range { prefix: self.prefix.clone(), read, ..Range::new() });
+        let listing = Listing { kind, request, sent_at: now, items: Vec::new(), revision: None };
+        self.send(None, listing.request.clone());
+        self.phase = FollowPhase::Listing(Box::new(listing));
+    }
+
+    fn send(&mut self, id: Option<u64>, request: Request) {
+        let timeout = Some(self.policy.timeout);
+        let call = Call { id: id.map(Id::Unsigned), timeout, ..Call::new(request) };
+        self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
+    }
+
+    fn on_page(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        let FollowPhase::Listing(listing) = &mut self.phase else { return Ok(()) };
+        let reply = decode::reply::<List>(line)?;
+        if reply.header.mode != Some(Mode::Raft) {
+            let message = format!("can't follow {:?}: not all keys are in raft mode", self.prefix);
+            let failure = Failure::new(ErrorCode::ModeMismatch, message);
+            return Err(failure.with_hint("use a watch for keys in other modes").into());
+        }
+        let revision = *listing.revision.get_or_insert(reply.header.revision.unwrap_or(0));
+        listing.items.extend(reply.result.expect("a success has a result").items);
+        if pages::go_on(&mut listing.request, line)? {
+            listing.sent_at = now;
+            let request = listing.request.clone();
+            self.send(None, request);
+            return Ok(());
+        }
+        let kind = listing.kind;
+        let items = std::mem::take(&mut listing.items);
+        let update = self.copy.get_or_insert_default().replace(items, revision);
+        self.may_fail = false;
+        self.failing_since = None;
+        self.emit(Event::Loaded(update));
+        if kind == ListKind::Stale {
+            let message = "the cluster does not answer, so the keys are those of the local node";
+            self.become_outdated(Failure::new(ErrorCode::NoQuorum, message).into());
+        }
+        self.begin_watches(now, revision, kind);
+        Ok(())
+    }
+
+    fn begin_watches(&mut self, now: Time, revision: u64, kind: ListKind) {
+        let has_sentinel = kind != ListKind::WithoutSentinel;
+        let mut requests = Vec::new();
+        if has_sentinel {
+            // The empty prefix is not a key. Only a rule for all keys covers the last character.
+            let key = Key::try_from(self.prefix.as_str()).or_else(|_| Key::try_from("\u{10ffff}"));
+            requests.push(Request::Watch(Watch::new(Selection::Key(key.expect("it is a key")))));
+        }
+        // Unlike `watch`, `watch_range` reports the version and the lease of each key.
+        let mut keys = WatchRange::new(Span::prefix(&self.prefix));
+        keys.from = Some(revision + 1);
+        keys.progress = Some(PROGRESS);
+        requests.push(Request::WatchRange(keys));
+        self.phase = FollowPhase::Watching(Box::new(Watching {
+            watches: Watches::new(now, requests, self.policy),
+            has_sentinel,
+            is_fresh: kind != ListKind::Stale,
+            node_revision: revision,
+            // Compare once even with a sentinel: the rules may change before the sentinel begins.
+            compare_at: Some(now + COMPARE_INTERVAL),
+            check: None,
+        }));
+    }
+
+    /// Handles a failed list, or a watch that can't continue.
+    fn on_failure(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        let code = error.code();
+        let is_transient = self.policy.may_pass(&error, Patience::Lasting);
+        let mut next = ListKind::Linearizable;
+        match &self.phase {
+            FollowPhase::Watching(watching) => {
+                if watching.has_sentinel && code == Some(ErrorCode::Denied) {
+                    self.reload_at(now, ListKind::WithoutSentinel);
+                    return Ok(());
+                }
+            }
+            FollowPhase::Listing(listing) => {
+                let since = *self.failing_since.get_or_insert(listing.sent_at);
+                let is_overdue = now.since(since) >= self.policy.timeout;
+                let may_be_stale = self.copy.is_none() && listing.kind != ListKind::Stale;
+                let is_permanent = !is_transient && code != Some(ErrorCode::Compacted);
+                if is_overdue && may_be_stale && code.is_some() {
+                    next = ListKind::Stale;
+                } else if self.may_fail && (is_overdue || is_permanent) {
+                    return Err(error);
+                } else if is_overdue {
+                    self.failing_since = None;
+                }
+            }
+            FollowPhase::Paused(..) => return Ok(()),
+        }
+        let is_shut_out = matches!(code, Some(ErrorCode::Denied | ErrorCode::Removed));
+        if is_shut_out && !is_transient && self.copy.take().is_some() {
+            self.emit(Event::Dropped(error.clone()));
+        }
+        self.become_outdated(error);
+        self.reload_at(if next == ListKind::Stale { now } else { now + RETRY_PAUSE }, next);
+        Ok(())
+    }
+
+    /// Passes an input to the watches, if they run, and handles their outputs.
+    fn drive_watches(
+        &mut self,
+        input: impl FnOnce(&mut Watches) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let FollowPhase::Watching(watching) = &mut self.phase else { return Ok(()) };
+        input(&mut watching.watches)?;
+        while let FollowPhase::Watching(watching) = &mut self.phase
+            && let Some(output) = watching.watches.output()
+        {
+            match output {
+                Output::Event(event) => self.on_watch_event(event)?,
+                Output::Send(call, within) => self.outputs.push_back(Output::Send(call, within)),
+                Output::Disconnect => {
+                    watching.check = None;
+                    watching.is_fresh = false;
+                    self.outputs.retain(|output| !matches!(output, Output::Send(..)));
+                    self.outputs.push_back(Output::Disconnect);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_watch_event(&mut self, event: watch::Event) -> Result<(), Error> {
+        use watch::Event::{Begun, Behind, Changes, Interrupted, Progress, Responding, Silent};
+        let (FollowPhase::Watching(watching), Some(copy)) = (&mut self.phase, &mut self.copy)
+        else {
+            unreachable!("the watches run only after a list");
+        };
+        let keys = usize::from(watching.has_sentinel);
+        let node_revision = watching.node_revision;
+        let mut update = None;
+        match event {
+            Changes(watch, changes) if watch == keys => update = copy.apply(changes)?,
+            Progress(watch, revision) if watch == keys => update = copy.advance(revision),
+            Begun(watch, _) if watch == keys && watching.is_fresh => self.become_current(),
+            Begun(_, begun) => watching.node_revision = begun.revision.unwrap_or(0),
+            Behind(watch, seen) if watch == keys && watching.check.is_none() => {
+                watching.check = Some(CopyCheck::Revision);
+                let selection = Selection::Prefix(self.prefix.clone());
+                self.send(Some(CHECK_ID), watch::has_reached(&selection, seen));
+            }
+            Interrupted(error) => self.become_outdated(error),
+            Silent => {
+                let message = "the node is down, or cut off from the cluster";
+                self.become_outdated(Failure::new(ErrorCode::NoQuorum, message).into());
+            }
+            Changes(..) | Progress(..) | Behind(..) | Responding => {}
+        }
+        if let Some(update) = update {
+            let has_caught_up = update.revision >= node_revision;
+            self.emit(Event::Advanced(update));
+            if has_caught_up {
+                self.become_current();
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests the node's checksum of the keys at the copy's revision, if that is due.
+    fn compare_if_due(&mut self, now: Time) {
+        let (FollowPhase::Watching(watching), Some(copy)) = (&mut self.phase, &self.copy) else {
+            return;
+        };
+        if watching.compare_at.is_none_or(|at| now < at) {
+            return;
+        }
+        watching.compare_at = Some(now + COMPARE_INTERVAL);
+        if self.is_current && watching.watches.is_running() && watching.check.is_none() {
+            let request = copy.checksum_request(&self.prefix);
+            watching.check = Some(CopyCheck::Checksum(Box::new(request.clone()), copy.checksum()));
+            self.send(Some(CHECK_ID), request);
+        }
+    }
+
+    fn on_check_reply(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        let FollowPhase::Watching(watching) = &mut self.phase else { return Ok(()) };
+        match watching.check.take() {
+            None => {}
+            Some(CopyCheck::Revision) => {
+                // Any other error means that the node lags or is cut off.
+                if let Err(error) = decode::result::<IgnoredAny>(line)
+                    && error.code() == Some(ErrorCode::BadRequest)
+                {
+                    return Err(error);
+                }
+            }
+            Some(CopyCheck::Checksum(mut request, own)) => match copy::checksum_in(line) {
+                Ok(_) if pages::go_on(&mut request, line)? => {
+                    watching.check = Some(CopyCheck::Checksum(request.clone(), own));
+                    self.send(Some(CHECK_ID), *request);
+                }
+                Ok(theirs) if theirs == Some(own) => {
+                    watching.compare_at.take_if(|_| watching.has_sentinel);
+                }
+                Err(error) if self.policy.may_pass(&error, Patience::Lasting) => {}
+                Ok(_) | Err(_) => self.reload_at(now, ListKind::Linearizable),
+            },
+        }
+        Ok(())
+    }
+}
+
+impl Machine for Follow {
+    type Event = Event;
+
+    fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        let outcome = match self.phase {
+            FollowPhase::Paused(..) => Ok(()),
+            FollowPhase::Listing(_) => self.on_page(now, line),
+            FollowPhase::Watching(_) if pipeline::id_of(line) == Some(CHECK_ID) => {
+                self.on_check_reply(now, line)
+            }
+            FollowPhase::Watching(_) => self.drive_watches(|watches| watches.on_line(now, line)),
+        };
+        outcome.or_else(|error| self.on_failure(now, error))
+    }
+
+    fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        let outcome = match self.phase {
+            FollowPhase::Paused(..) | FollowPhase::Listing(_) => Err(error),
+            FollowPhase::Watching(_) => self.drive_watches(|watches| watches.on_error(now, error)),
+        };
+        outcome.or_else(|error| self.on_failure(now, error))
+    }
+
+    fn on_idle(&mut self, now: Time) -> Result<(), Error> {
+        if self.wake_at().is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        match self.phase {
+            FollowPhase::Paused(_, kind) => self.begin_list(now, kind),
+            FollowPhase::Listing(_) => {
+                let timeout = Failure::new(ErrorCode::Timeout, "the node does not answer");
+                self.on_failure(now, timeout.into())?;
+            }
+            FollowPhase::Watching(_) => {
+                let outcome = self.drive_watches(|watches| watches.on_idle(now));
+                outcome.or_else(|error| self.on_failure(now, error))?;
+                self.compare_if_due(now);
+            }
+        }
+        Ok(())
+    }
+
+    fn output(&mut self) -> Option<Output<Event>> {
+        self.outputs.pop_front()
+    }
+
+    fn wake_at(&self) -> Option<Time> {
+        match &self.phase {
+            FollowPhase::Paused(at, _) => Some(*at),
+            FollowPhase::Listing(listing) => Some(listing.sent_at + self.policy.timeout + GRACE),
+            FollowPhase::Watching(watching) => {
+                watching.watches.wake_at().into_iter().chain(watching.compare_at).min()
+            }
+        }
+    }
+}
