@@ -6,6 +6,7 @@ pub(crate) mod follow;
 mod lease;
 pub(crate) mod once;
 pub(crate) mod queue;
+pub(crate) mod register;
 
 pub use lease::{Lease, LockGuard};
 

@@ -31,6 +31,9 @@ pub struct Config {
     sockets: Arc<[PathBuf]>,
     pub(crate) timeout: Duration,
     daemon_user: Option<Arc<str>>,
+    /// The first name in `DISTDB_NODE`, if that has several. It is the default instance of a
+    /// service, which must not depend on the node that answers.
+    pub(crate) first_node: Option<Arc<str>>,
     pub(crate) has_session: bool,
     has_frames: bool,
 }
@@ -45,6 +48,7 @@ impl Config {
             sockets,
             timeout: Duration::from_secs(5),
             daemon_user: None,
+            first_node: None,
             has_session: false,
             has_frames: false,
         }
@@ -91,7 +95,10 @@ impl Config {
             (None, Some(names)) => sockets_of_nodes(&dir()?, &names)?,
             (None, None) => vec![only_socket(&dir()?)?],
         };
-        Ok(Self { daemon_user: text("DISTDB_DAEMON_USER").map(Into::into), ..Self::new(sockets) })
+        let names = text("DISTDB_NODE").filter(|_| sockets.len() > 1);
+        let first_node = names.and_then(|names| Some(names.split_once(',')?.0.trim().into()));
+        let daemon_user = text("DISTDB_DAEMON_USER").map(Into::into);
+        Ok(Self { daemon_user, first_node, ..Self::new(sockets) })
     }
 
     /// Sets how long a request may take, including connecting and retries. The default is 5

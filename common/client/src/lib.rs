@@ -78,6 +78,7 @@ mod once;
 mod queue;
 #[doc(hidden)]
 pub mod raw;
+mod service;
 mod shared_methods;
 #[cfg(feature = "tokio")]
 pub mod tokio;
@@ -87,6 +88,7 @@ mod watch;
 pub use blocking::follow::Follower;
 pub use blocking::once::OnceGuard;
 pub use blocking::queue::{Queue, QueueItem};
+pub use blocking::register::Registration;
 pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
@@ -105,6 +107,7 @@ pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use once::Once;
 pub use queue::Take;
+pub use service::Service;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};
 

@@ -4,12 +4,15 @@
 //! - [`Link`] sends requests, with or without retries or pipelined, and runs a watch or a lease.
 //! - [`PipelinedRequestWriter`] feeds a link's pipeline from another thread.
 //! - [`ReplyCountingConnection`] only counts replies, for load generators.
+//! - [`LeasedKeyDriver`] keeps a key under a lease.
 //! - [`Connection`] sends and receives lines without parsing them.
 
 mod acquire;
 mod clock;
 mod connection;
 pub mod discovery;
+mod lease_marker;
+mod leased_key;
 mod link;
 mod pipeline_writer;
 mod reply_counting;
@@ -18,6 +21,7 @@ mod socket;
 pub use acquire::turn_acquire;
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, ReceiveError};
+pub use leased_key::LeasedKeyDriver;
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
 pub(crate) use link::{connect_pauses, open_any};

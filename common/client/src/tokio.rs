@@ -19,6 +19,7 @@ mod multiplexer;
 mod once;
 mod pool;
 mod queue;
+mod register;
 mod streams;
 
 pub use follow::Follower;
@@ -27,6 +28,7 @@ pub use lease::{Lease, LockGuard};
 pub use link::{Link, NodeLineReader};
 pub use once::OnceGuard;
 pub use queue::{Queue, QueueItem};
+pub use register::Registration;
 pub use streams::{Observer, Watcher};
 
 use std::sync::Arc;

@@ -12,6 +12,7 @@
 //! - [`once`] runs a job once per period, and [`queue`] pushes and takes items. Both send their
 //!   requests through a [`driver`].
 //! - [`follow`] keeps a copy of the keys with a prefix current.
+//! - [`leased_key`] keeps a key under a lease, such as the entry of a service.
 //!
 //! # Invariants
 //!
@@ -29,6 +30,7 @@ pub mod driver;
 mod error;
 pub mod follow;
 pub mod lease;
+pub mod leased_key;
 pub mod lock;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod name;

@@ -77,25 +77,6 @@ impl KeyChangeWatcher {
         })
     }
 
-    /// Creates a watcher like [`Self::new`], for a caller that does not report outages to the user.
-    ///
-    /// Such a caller needs the node's periodic progress notifications only to notice a dead node
-    /// and fail over. So if there is no other node to fail over to, they are turned off, and an
-    /// idle watch causes no traffic.
-    pub(crate) fn without_outage_reports(
-        globals: &GlobalFlags,
-        selection: Selection,
-    ) -> Result<Self, CliError> {
-        let mut watcher = Self::new(globals, vec![selection.clone()])?;
-        let policy = watcher.client.policy();
-        if !policy.has_others {
-            let request = Request::Watch(Watch::new(selection));
-            watcher.watches = Watches::new(Clock::Monotonic.now(), vec![request], policy);
-            watcher.expects_silence = true;
-        }
-        Ok(watcher)
-    }
-
     /// Replaces the watches with watches of `selections`.
     pub(crate) fn watch_instead(&mut self, selections: Vec<Selection>) {
         // Switch to a new connection. Closing the old connection ends its watches, so they need not
@@ -145,15 +126,9 @@ impl KeyChangeWatcher {
         }
     }
 
-    /// Waits for a change, through outages of any length, without reporting them or handling
-    /// signals.
-    pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
-        self.wait_silently_until(None, &mut |_| {}).map(drop)
-    }
-
     /// Waits until a watched key changes (`true`) or `until` is reached (`false`), and passes each
-    /// watch event to `observe`. Like [`Self::wait_silently`], it neither reports outages nor
-    /// handles signals.
+    /// watch event to `observe`. It waits through outages of any length, and neither reports them
+    /// nor handles signals.
     pub(crate) fn wait_silently_until(
         &mut self,
         until: Option<Instant>,

@@ -8,7 +8,6 @@ pub(crate) mod held_lease;
 mod holder;
 mod stdin_hold;
 pub(crate) mod supervised_child;
-pub(crate) mod unlogged;
 
 pub(crate) use distdb_client::raw::host_and_pid;
 

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::address::InstanceAddress;
+use distdb_protocol::client::leased_key::SERVICES;
 
-/// The prefix of all service keys: `distdbctl register` writes `services/NAME/INSTANCE`.
-pub(crate) const PREFIX: &str = "services/";
+use crate::address::InstanceAddress;
 
 /// The instances of all registered services.
 ///
@@ -78,6 +77,6 @@ pub(crate) fn path<'a>(labels: impl DoubleEndedIterator<Item = &'a [u8]>) -> Opt
 }
 
 fn service_of(key: &str) -> Option<Vec<u8>> {
-    let (name, instance) = key.strip_prefix(PREFIX)?.split_once('/')?;
+    let (name, instance) = key.strip_prefix(SERVICES)?.split_once('/')?;
     path(name.split('.').map(str::as_bytes)).filter(|_| !instance.contains('/'))
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use distdb_client::Config;
 use distdb_client::raw::{Clock, Deadline};
 use distdb_protocol::client::follow::{Event, Follow, Update};
+use distdb_protocol::client::leased_key::SERVICES;
 use distdb_protocol::ops::reply::Item;
 
-use crate::catalog::PREFIX;
 use crate::server::DnsServer;
 
 pub(crate) fn run(config: &Config, server: &DnsServer) {
     let mut link = config.link();
-    let mut follow = Follow::new(Clock::Monotonic.now(), PREFIX.to_owned(), link.policy());
+    let mut follow = Follow::new(Clock::Monotonic.now(), SERVICES.to_owned(), link.policy());
     // The kind of the error that was logged last, in the current outage.
     let mut reported = None;
     loop {
@@ -34,7 +34,7 @@ pub(crate) fn run(config: &Config, server: &DnsServer) {
             Some(Event::Advanced(update)) => apply(server, &update),
             Some(Event::Dropped(error)) => {
                 *server.catalog_mut() = None;
-                tracing::error!("answering SERVFAIL until {PREFIX} can be read again: {error}");
+                tracing::error!("answering SERVFAIL until {SERVICES} can be read again: {error}");
             }
             Some(Event::Current) => {
                 server.is_current.store(true, Relaxed);
@@ -44,7 +44,7 @@ pub(crate) fn run(config: &Config, server: &DnsServer) {
             Some(Event::Outdated(error)) => {
                 server.is_current.store(false, Relaxed);
                 if reported.replace(error.kind()) != Some(error.kind()) {
-                    tracing::warn!("can't follow {PREFIX}, retrying: {error}");
+                    tracing::warn!("can't follow {SERVICES}, retrying: {error}");
                 }
             }
             None => {}

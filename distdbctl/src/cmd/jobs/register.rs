@@ -8,10 +8,8 @@
 mod draining;
 mod entry;
 mod health_check;
-mod lease_marker;
-mod renewal_schedule;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -19,6 +17,7 @@ use std::{io, thread};
 
 use clap::Args as ClapArgs;
 use distdb_protocol::client::Patience;
+use distdb_protocol::client::leased_key::service_key;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
@@ -35,7 +34,7 @@ use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::support::job_flags::{name, shell_line};
 use crate::support::operands;
-use crate::term::arguments::{self, duration, duration_or_zero, ttl};
+use crate::term::arguments::{duration, duration_or_zero, ttl};
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -97,7 +96,8 @@ pub(crate) fn register(
     let value = operands::checked_value(args.value.as_encoded_bytes().to_vec())?;
     let mut client = CliNodeClient::lasting(globals)?;
     let (instance, hello) = identify(&mut client, args)?;
-    let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
+    let key = service_key(&args.name, &instance)?;
+    let watch_client = CliNodeClient::lasting(&GlobalFlags { quiet: true, ..globals.clone() })?;
     let signals = UnixSignalReader::catch()?;
     signals::catch_for_command();
     let is_healthy = args.check.is_none();
@@ -118,7 +118,7 @@ pub(crate) fn register(
     inherited::close_kept();
     let (sender, events) = mpsc::channel();
     let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
-    entry::watch(globals, key.clone(), sender.clone());
+    entry::watch(watch_client, key.clone(), sender.clone());
     let keeper = thread::spawn(move || {
         entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style));
     });

@@ -2,27 +2,24 @@
 //! `wait rollout` read that key, so a failed write is not reported, and is repeated at the next
 //! renewal of the lease.
 
-use std::ffi::OsStr;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use distdb_protocol::identity::{ClusterId, LeaseId};
-use distdb_protocol::ops::keys::{Put, Range};
-use distdb_protocol::ops::locks::{LeaseGrant, NamedLease};
-use distdb_protocol::ops::reply::{Lease, List};
+use distdb_client::raw::LeasedKeyDriver;
+use distdb_protocol::client::leased_key::{self, Goal, LeasedKey};
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::ops::keys::Range;
+use distdb_protocol::ops::reply::List;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
-use distdb_protocol::time::millis;
-use serde::de::IgnoredAny;
+use serde::de::DeserializeOwned;
 
 use crate::cmd::jobs::exec::rollout::messages::OwnReport;
-use crate::support::locking::unlogged::UnloggedLeaseClient;
 use crate::support::operands;
 use crate::support::rollout::records::{self, ProcessReport, RolloutRecord};
 use crate::support::rollout::{self, UNITS};
-use crate::term::arguments;
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
@@ -50,12 +47,12 @@ struct ReportSlot {
 impl ProcessReporter {
     pub(super) fn start(client: CliNodeClient, name: &str, style: StderrMessageStyle) -> Self {
         let slot = Arc::<(Mutex<ReportSlot>, Condvar)>::default();
+        let prefix = format!("{}{UNITS}", rollout::directory(name));
         let key = ProcessKey {
-            client: UnloggedLeaseClient::new(client, TTL),
+            client,
             name: name.to_owned(),
-            cluster_id: None,
-            lease: None,
-            stored: None,
+            key: LeasedKeyDriver::new(LeasedKey::per_lease(prefix, TTL)),
+            published: None,
             has_searched: false,
         };
         let shared = Arc::clone(&slot);
@@ -79,12 +76,11 @@ impl ProcessReporter {
 }
 
 struct ProcessKey {
-    client: UnloggedLeaseClient,
+    client: CliNodeClient,
     name: String,
-    /// The id of the cluster that granted `lease`, kept to detect that the cluster was replaced.
-    cluster_id: Option<ClusterId>,
-    lease: Option<LeaseId>,
-    stored: Option<ProcessReport>,
+    key: LeasedKeyDriver,
+    /// The report that is the value of `key`.
+    published: Option<ProcessReport>,
     has_searched: bool,
 }
 
@@ -100,7 +96,7 @@ impl ProcessKey {
                 break;
             }
             if slot.newest.is_some() {
-                self.stored = None;
+                self.published = None;
             }
             report = slot.newest.take().or(report);
             drop(slot);
@@ -108,43 +104,30 @@ impl ProcessKey {
                 let _ = self.publish(own).and_then(|()| self.search_once(&own.report.runs, output));
             }
         }
-        if self.forget_lease_of_replaced_cluster().is_ok()
-            && let Some(lease) = self.lease
-        {
-            let _ = self.client.call::<IgnoredAny>(&Request::LeaseRevoke(NamedLease { lease }));
-        }
+        let _ = self.read_cluster_id().and_then(|_| self.update(Goal::Remove));
     }
 
-    /// Forgets the lease if the cluster was replaced: there, its id may belong to another client.
-    fn forget_lease_of_replaced_cluster(&mut self) -> Result<(), CliError> {
-        let Hello { cluster, .. } = self.client.call(&Request::Hello)?;
-        if cluster != self.cluster_id {
-            self.cluster_id = cluster;
-            self.lease = None;
-        }
-        Ok(())
+    /// Asks for the cluster's id, so that the lease of a replaced cluster is forgotten.
+    fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError> {
+        let Hello { cluster, .. } = call(&mut self.client, &Request::Hello)?;
+        self.key.machine.set_cluster(cluster);
+        Ok(cluster)
     }
 
     /// Stores this process's status report `own` in the cluster, if it is missing or out of date
-    /// there. First renews or grants the lease that the report's key is attached to.
+    /// there.
     fn publish(&mut self, own: &OwnReport) -> Result<(), CliError> {
-        self.forget_lease_of_replaced_cluster()?;
-        let report = &own.for_cluster(self.cluster_id);
-        let Lease { lease, keys_count, .. } =
-            match self.client.on_lease(self.lease, Request::LeaseKeepAlive)? {
-                Some(lease) => lease,
-                None => self.client.call(&Request::LeaseGrant(LeaseGrant::new(millis(TTL))))?,
-            };
-        self.lease = Some(lease);
-        if keys_count == 0 || self.stored.as_ref() != Some(report) {
-            let key = format!("{}{UNITS}{lease}", rollout::directory(&self.name));
-            let value = serde_json::to_vec(report).expect("a report serializes");
-            let put = Put::new(arguments::key(OsStr::new(&key))?, operands::checked_value(value)?);
-            self.stored = None;
-            self.client.call::<IgnoredAny>(&Request::Put(Put { lease: Some(lease), ..put }))?;
-            self.stored = Some(report.clone());
+        let report = own.for_cluster(self.read_cluster_id()?);
+        if self.published.as_ref() != Some(&report) {
+            let value = serde_json::to_vec(&report).expect("a report serializes");
+            self.key.machine.set_value(operands::checked_value(value)?);
+            self.published = Some(report);
         }
-        Ok(())
+        self.update(Goal::Store)
+    }
+
+    fn update(&mut self, goal: Goal) -> Result<(), CliError> {
+        Ok(self.key.update(goal, |request| Ok(call(&mut self.client, &request)?))?)
     }
 
     /// Warns if another process uses the same `--rollout` name for a different key prefix. After
@@ -160,7 +143,7 @@ impl ProcessKey {
         let name = &self.name;
         let prefix = rollout::directory(name);
         let range = Range { prefix, limit: Some(SEARCHED_KEYS_MAX), ..Range::new() };
-        let page: List = self.client.call(&Request::List(range))?;
+        let page: List = call(&mut self.client, &Request::List(range))?;
         self.has_searched = true;
         let own = own.prefix.as_deref().expect("a state has a prefix");
         let others = page.items.iter().filter_map(records::parse::<RolloutRecord>);
@@ -174,4 +157,9 @@ impl ProcessKey {
         }
         Ok(())
     }
+}
+
+fn call<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -> Result<R, CliError> {
+    let timeout = leased_key::request_timeout(client.timeout(), TTL);
+    client.call_fenced_until(request, Deadline::after(timeout))
 }

@@ -1,5 +1,4 @@
-//! Tells whether the `register` process that owns a lease still runs on this machine, or was
-//! killed.
+//! Tells whether the process that owns a lease still runs on this machine, or was killed.
 //!
 //! The cluster can't know that before the TTL is over. The kernel does: an abstract socket exists
 //! exactly as long as its process. Such a socket is not visible from another network namespace.
@@ -11,14 +10,15 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use distdb_protocol::identity::{ClusterId, LeaseId};
 
 /// A Linux abstract socket, named after a lease. It exists only as long as this process, so other
-/// `register` processes on the machine can tell whether the lease's owner is alive.
+/// processes on the machine can tell whether the lease's owner is alive.
+#[derive(Debug)]
 pub(super) struct LocalLeaseMarker {
     _socket: UnixDatagram,
 }
 
 impl LocalLeaseMarker {
     /// Binds the socket that shows that the owner of `lease` is alive. Returns `None` if that
-    /// fails. Other `register` processes then presume this one dead, and take over its key sooner.
+    /// fails. Other processes then presume this one dead, and take over its key sooner.
     pub(super) fn show(cluster: Option<ClusterId>, lease: LeaseId) -> Option<Self> {
         let socket = address(cluster, lease).and_then(|address| UnixDatagram::bind_addr(&address));
         socket.ok().map(|socket| Self { _socket: socket })

@@ -2,12 +2,14 @@
 //! the same moments, so that their requests share packets, and one round of the leader confirms
 //! them all.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
-use distdb_protocol::time::millis;
+use crate::time::millis;
 
-pub(super) struct RenewalSchedule {
+/// The moments at which a registration renews its lease.
+#[derive(Debug)]
+pub struct RenewalSchedule {
     period_ms: u64,
     /// The offset of the lease renewals within each period of `period_ms`. It is a hash of the node
     /// names, so that machines that booted together don't all renew at the same moment.
@@ -15,7 +17,8 @@ pub(super) struct RenewalSchedule {
 }
 
 impl RenewalSchedule {
-    pub(super) fn new(period: Duration, nodes: &[String]) -> Self {
+    /// Creates the schedule of a client of `nodes`, with one renewal in each `period`.
+    pub fn new(period: Duration, nodes: &impl Hash) -> Self {
         let period_ms = millis(period).max(1);
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(nodes);
         Self { period_ms, phase_ms: hash % period_ms }

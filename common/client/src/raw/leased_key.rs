@@ -1,0 +1,46 @@
+//! Blocking IO for a [`LeasedKey`].
+
+use distdb_protocol::client::Error;
+use distdb_protocol::client::leased_key::{Goal, LeasedKey};
+use distdb_protocol::identity::{ClusterId, LeaseId};
+use distdb_protocol::ops::request::Request;
+use serde_json::Value as Json;
+
+use crate::raw::Clock;
+use crate::raw::lease_marker::LocalLeaseMarker;
+
+/// Runs the updates of a [`LeasedKey`], and shows other processes on this machine that the owner of
+/// its lease runs.
+#[derive(Debug)]
+pub struct LeasedKeyDriver {
+    /// The state of the key. Its times are those of [`Clock::Boot`].
+    pub machine: LeasedKey,
+    /// The lease that `marker` was made for.
+    marked: Option<(Option<ClusterId>, LeaseId)>,
+    marker: Option<LocalLeaseMarker>,
+}
+
+impl LeasedKeyDriver {
+    /// Creates a driver, which sends nothing yet.
+    pub fn new(machine: LeasedKey) -> Self {
+        Self { machine, marked: None, marker: None }
+    }
+
+    /// Runs one update. `call` sends a request with retries, and returns the result in its reply.
+    pub fn update(
+        &mut self,
+        goal: Goal,
+        mut call: impl FnMut(Request) -> Result<Json, Error>,
+    ) -> Result<(), Error> {
+        let mut step = self.machine.begin(goal, &LocalLeaseMarker::is_shown);
+        loop {
+            let lease = self.machine.lease();
+            if std::mem::replace(&mut self.marked, lease) != lease {
+                self.marker = lease.and_then(|(cluster, id)| LocalLeaseMarker::show(cluster, id));
+            }
+            let Some(request) = step? else { return Ok(()) };
+            let reply = call(request);
+            step = self.machine.on_reply(Clock::Boot.now(), reply, &LocalLeaseMarker::is_shown);
+        }
+    }
+}
