@@ -14,6 +14,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use distdb_protocol::client::observe::{self, Observe};
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{CONNECT_MAX, Watches};
 use distdb_protocol::client::{Error, Machine};
@@ -26,7 +27,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::{Config, UnixSocketTransport};
-use crate::election::{Leader, LeaderPoller};
+use crate::election::Leader;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{self, Clock, Deadline};
@@ -115,10 +116,11 @@ impl Client {
     /// The [`Observer`] yields the current leader first, and then each change, with `None` while
     /// nobody leads. It polls, so it skips a leader that is replaced between two of its requests.
     pub fn observe(&self, name: &str) -> Result<Observer, Error> {
-        let request = locks::Leader::new(to_key(name)?);
-        let current = self.request_result(Request::Leader(request.clone()))?;
+        let name = to_key(name)?;
+        let current = self.request_result(Request::Leader(locks::Leader::new(name.clone())))?;
         let link = self.another();
-        Ok(Observer { poller: Some(LeaderPoller::new(request, current, link.policy())), link })
+        let machine = Observe::new(Clock::Monotonic.now(), name, current, link.policy());
+        Ok(Observer { link, machine: Some(machine) })
     }
 
     fn another(&self) -> UnixSocketNodeLink {
@@ -247,8 +249,8 @@ impl Iterator for Watcher {
 #[derive(Debug)]
 pub struct Observer {
     link: UnixSocketNodeLink,
-    /// Polls the node for changes of leader. `None` after an error, which ends the iteration.
-    poller: Option<LeaderPoller>,
+    /// `None` after an error, which ends the iteration.
+    machine: Option<Observe>,
 }
 
 impl Observer {
@@ -261,8 +263,16 @@ impl Observer {
     }
 
     fn next_by(&mut self, deadline: Option<Instant>) -> Option<Result<Option<Leader>, Error>> {
-        let outcome = next_event(&mut self.link, self.poller.as_mut()?, deadline);
-        outcome.inspect_err(|_| self.poller = None).transpose()
+        loop {
+            match next_event(&mut self.link, self.machine.as_mut()?, deadline).transpose()? {
+                Ok(observe::Event::Changed(holder)) => return Some(Ok(Leader::of(holder))),
+                Ok(observe::Event::Unchanged | observe::Event::Interrupted(_)) => {}
+                Err(error) => {
+                    self.machine = None;
+                    return Some(Err(error));
+                }
+            }
+        }
     }
 }
 

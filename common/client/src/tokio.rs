@@ -34,6 +34,7 @@ pub use streams::{Observer, Watcher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_protocol::client::observe::Observe;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{self, Watches};
 use distdb_protocol::client::{Error, Policy};
@@ -45,7 +46,6 @@ use distdb_protocol::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;
-use crate::election::LeaderPoller;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{Clock, Deadline};
@@ -149,9 +149,11 @@ impl Client {
     /// The [`Observer`] yields the current leader first, and then each change, with `None` while
     /// nobody leads. It polls, so it skips a leader that is replaced between two of its requests.
     pub async fn observe(&self, name: &str) -> Result<Observer, Error> {
-        let request = locks::Leader::new(to_key(name)?);
-        let current = self.request_result(Request::Leader(request.clone())).await?;
-        Ok(Observer::new(self.link(), LeaderPoller::new(request, current, self.policy)))
+        let name = to_key(name)?;
+        let current =
+            self.request_result(Request::Leader(locks::Leader::new(name.clone()))).await?;
+        let machine = Observe::new(Clock::Monotonic.now(), name, current, self.policy);
+        Ok(Observer::new(self.link(), machine))
     }
 
     /// Creates a dedicated connection for a long-running activity, such as a watch. It tries the

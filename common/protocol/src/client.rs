@@ -13,6 +13,7 @@
 //!   requests through a [`driver`].
 //! - [`follow`] keeps a copy of the keys with a prefix current.
 //! - [`leased_key`] keeps a key under a lease, such as the entry of a service.
+//! - [`observe`] follows the leaders of an election.
 //!
 //! # Invariants
 //!
@@ -34,6 +35,7 @@ pub mod leased_key;
 pub mod lock;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod name;
+pub mod observe;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod once;
 pub mod pages;

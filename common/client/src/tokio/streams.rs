@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use distdb_protocol::client::Error;
+use distdb_protocol::client::observe::{Event, Observe};
 use distdb_protocol::client::watch::CONNECT_MAX;
 use distdb_protocol::ops::request::Call;
 use futures_core::Stream;
 use serde::de::IgnoredAny;
 
-use crate::election::{Leader, LeaderPoller};
+use crate::election::Leader;
 use crate::raw::Clock;
 use crate::tokio::{Client, Link};
 use crate::watch::{Changes, WatchSubscription};
@@ -87,14 +88,20 @@ impl WatchStreamState {
 /// The stream ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct Observer {
-    items: TryUnfoldStream<(Link, LeaderPoller), Option<Leader>>,
+    items: TryUnfoldStream<(Link, Observe), Option<Leader>>,
 }
 
 impl Observer {
-    pub(super) fn new(link: Link, poller: LeaderPoller) -> Self {
-        let items = TryUnfoldStream::new((link, poller), |(mut link, mut poller)| {
+    pub(super) fn new(link: Link, machine: Observe) -> Self {
+        let items = TryUnfoldStream::new((link, machine), |(mut link, mut machine)| {
             Box::pin(async move {
-                Ok((link.next(&mut poller, Clock::Monotonic).await?, (link, poller)))
+                loop {
+                    if let Event::Changed(holder) =
+                        link.next(&mut machine, Clock::Monotonic).await?
+                    {
+                        return Ok((Leader::of(holder), (link, machine)));
+                    }
+                }
             })
         });
         Self { items }
