@@ -49,6 +49,15 @@
 //! # Ok(())
 //! # }
 //! ```
+//! # Recipes
+//!
+//! - [`Client::follow`] keeps a copy of the keys with a prefix, such as settings or feature flags.
+//! - [`Client::register`] publishes the address of a service, which `distdb-dns` serves.
+//! - `Client::once` lets one client of many do a job once in each period.
+//! - `Client::queue` pushes and takes the items of a work queue.
+//!
+//! The last three use the same keys as the commands of `distdbctl` with those names. Dropping the
+//! guard of a job or an item never counts as success.
 //!
 //! # When nodes fail
 //!
@@ -58,11 +67,13 @@
 //! - If a write fails, [`Error::applied`] says whether it took effect: `No`, `Yes` or `Unknown`.
 //! - A watch resumes by itself. In raft mode, it neither skips nor repeats a change, and it fails
 //!   if the changes that it missed have been compacted. [`Watch`] describes the other modes.
+//! - A [`Follower`] keeps its last state, says that it is not current, and then catches up.
+//! - A [`Registration`] stores its entry again if that has expired.
 //! - An [`Observer`] of an election waits out any outage, and then reports the current leader.
 //! - A [`Lease`] and a [`LockGuard`] renew themselves. If renewal fails, they report the loss
 //!   before the cluster can give the lock to another client.
 //!
-//! Transactions, conditions, leases and locks need keys in raft mode, which is the default.
+//! Transactions, conditions, leases, locks and the recipes need keys in raft mode, which is the default.
 //!
 //! # Other operations
 //!
