@@ -125,7 +125,7 @@ fn they_outlast_the_leader_and_a_restart_of_all_nodes() -> TestResult {
 fn after_a_long_outage_with_compaction_they_recover_and_a_watch_fails() -> TestResult {
     let mut cluster = LocalCluster::start(3, Mode::Raft);
     let node = cluster.followers()[0];
-    let other = cluster.leader();
+    let other = (node + 1) % 3;
     let client = connect(&cluster, node)?;
     let survivor = connect(&cluster, other)?;
     client.put("p/gone", "1")?;
@@ -138,9 +138,9 @@ fn after_a_long_outage_with_compaction_they_recover_and_a_watch_fails() -> TestR
     let registration = runtime.block_on(asynchronous.register("web", "192.0.2.1:80"))?;
 
     cluster.kill(node);
-    while follower.is_current() {
-        assert!(follower.wait_changed(LONG));
-    }
+    eventually("it notices", || {
+        follower.check().is_err_and(|error| error.kind() == ErrorKind::NoDaemon)
+    });
     follower.wait_changed(Duration::ZERO);
     survivor.delete("p/gone")?;
     survivor.put("p/new", "1")?;
@@ -203,7 +203,7 @@ fn a_program_takes_the_entry_of_a_script_and_hands_it_back() -> TestResult {
     let words = ["register", "web", "script", "--instance", "a", "--ttl", "1h", "--", "cat"];
     let _script = KillOnDrop(distdbctl(&cluster, 0, &words).stdin(Stdio::piped()).spawn()?);
     eventually("the script has registered", || address(&client).is_some());
-    let registration = client.register(Service::new("web").instance("a"), "program")?;
+    let registration = client.register(Service::new("web").instance("a").ttl(LONG), "program")?;
     assert_eq!(address(&client).as_deref(), Some("program"));
     registration.close()?;
     assert_eq!(address(&client).as_deref(), Some("script"));

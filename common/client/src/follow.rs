@@ -40,6 +40,8 @@ pub(crate) struct FollowedKeys {
     /// Counts the changes of `items`, and of whether the copy is current.
     pub(crate) generation: u64,
     is_loaded: bool,
+    /// Whether the copy was current after the last event.
+    was_current: bool,
     /// Whether the copy is current, or else why not. `None` until that is known of a loaded copy.
     status: Option<Result<(), Error>>,
     /// The time of the last event, by [`Clock::Boot`].
@@ -49,12 +51,12 @@ pub(crate) struct FollowedKeys {
 impl FollowedKeys {
     /// Applies an event of the machine. Returns whether those who wait for a change must be woken.
     pub(crate) fn on_event(&mut self, event: Event) -> bool {
-        let was_current = self.check().is_ok();
+        // After a long gap between events, a reader may have found the copy outdated.
+        let mut has_changed = self.was_current && self.check().is_err();
         self.updated_at = Clock::Boot.now();
-        let mut has_changed = false;
         match event {
             Event::Loaded(update) | Event::Advanced(update) => {
-                has_changed = !update.changes.is_empty();
+                has_changed |= !update.changes.is_empty();
                 self.is_loaded = true;
                 self.revision = update.revision;
                 for (key, item) in update.changes {
@@ -65,18 +67,19 @@ impl FollowedKeys {
                 }
             }
             Event::Dropped(error) => {
-                has_changed = !std::mem::take(&mut self.items).is_empty();
+                has_changed |= !std::mem::take(&mut self.items).is_empty();
                 self.status = Some(Err(error));
             }
             Event::Current => self.status = Some(Ok(())),
             Event::Outdated(error) => self.status = self.is_loaded.then_some(Err(error)),
         }
-        has_changed |= was_current != self.check().is_ok();
+        let is_current = matches!(self.status, Some(Ok(())));
+        has_changed |= std::mem::replace(&mut self.was_current, is_current) != is_current;
         self.generation += u64::from(has_changed);
         has_changed
     }
 
-    /// Returns whether `follow` may return: the keys are loaded, and are known to be current or not.
+    /// Returns whether the keys are loaded, and it is known whether they are current.
     pub(crate) fn has_started(&self) -> bool {
         self.status.is_some()
     }

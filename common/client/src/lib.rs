@@ -28,6 +28,22 @@
 //! `tokio::Client`, which has the same operations and keeps many requests in flight on one
 //! connection.
 //!
+//! # Settings and services
+//!
+//! [`Client::follow`] keeps a copy of the keys with a prefix, such as feature flags, so reading one
+//! sends no request. [`Client::register`] publishes an address as `distdbctl register` does, and
+//! `distdb-dns` serves it.
+//!
+//! ```no_run
+//! # fn example(client: &distdb_client::Client) -> Result<(), distdb_client::Error> {
+//! let flags = client.follow("flags/")?; // kept current in the background
+//! let registration = client.register("web", "192.0.2.1:80")?;
+//! let is_dark = flags.get("flags/theme").is_some_and(|entry| entry.value == b"dark");
+//! registration.close()?; // or drop it
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Jobs and queues
 //!
 //! [`Client::once`] and [`Client::queue`] share their keys with the commands `distdbctl once` and
@@ -49,15 +65,6 @@
 //! # Ok(())
 //! # }
 //! ```
-//! # Recipes
-//!
-//! - [`Client::follow`] keeps a copy of the keys with a prefix, such as settings or feature flags.
-//! - [`Client::register`] publishes the address of a service, which `distdb-dns` serves.
-//! - `Client::once` lets one client of many do a job once in each period.
-//! - `Client::queue` pushes and takes the items of a work queue.
-//!
-//! The last three use the same keys as the commands of `distdbctl` with those names. Dropping the
-//! guard of a job or an item never counts as success.
 //!
 //! # When nodes fail
 //!
@@ -73,7 +80,8 @@
 //! - A [`Lease`] and a [`LockGuard`] renew themselves. If renewal fails, they report the loss
 //!   before the cluster can give the lock to another client.
 //!
-//! Transactions, conditions, leases, locks and the recipes need keys in raft mode, which is the default.
+//! Transactions, conditions, leases, locks, `follow`, `register`, `once` and queues need keys in
+//! raft mode, which is the default.
 //!
 //! # Other operations
 //!

@@ -12,7 +12,7 @@ use crate::key_value::invalid;
 /// A shorter lease could expire merely because a busy machine answers slowly.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
-/// The name and options of a service to register with [`Client::register`](crate::Client::register).
+/// The name and options of a service, for [`Client::register`](crate::Client::register).
 ///
 /// A string converts into a service of that name. The entry's key is `services/NAME/INSTANCE`, as
 /// with `distdbctl register`.

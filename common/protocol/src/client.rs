@@ -29,12 +29,15 @@ pub mod decode;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod driver;
 mod error;
+#[doc(hidden)] // Only for distdb's own clients.
 pub mod follow;
 pub mod lease;
+#[doc(hidden)] // Only for distdb's own clients.
 pub mod leased_key;
 pub mod lock;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod name;
+#[doc(hidden)] // Only for distdb's own clients.
 pub mod observe;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod once;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use distdb_client::{Client, Config};
 
-/// A cluster of one node in a temporary directory. Dropping it kills the node, and removes its data.
+/// A cluster of one node in a temporary directory. Dropping it kills the node and removes its data.
 pub(crate) struct TestNode {
     daemon: Child,
     dir: tempfile::TempDir,

@@ -9,8 +9,8 @@ use crate::service::Service;
 use crate::tokio::Client;
 
 impl Client {
-    /// Publishes the `address` of a service until the returned [`Registration`] is dropped, like the
-    /// [blocking method](crate::Client::register).
+    /// Publishes the `address` of a service until the returned [`Registration`] is dropped, like
+    /// the [blocking method](crate::Client::register).
     ///
     /// Dropping the future before it completes leaves no entry.
     pub async fn register(

@@ -4,10 +4,10 @@
 //! The lease is unlogged, so an idle process causes no writes. Nothing depends on the key being
 //! there: if the lease has ended or the key was deleted, the next update stores the key again.
 //!
-//! Two processes may want the same entry. The newer one replaces the other's entry once; after that,
-//! each only fills the key if it is free. The entry of a killed process is replaced at once. The
-//! entry of a process that runs on the same machine is replaced after a trial period, and restored
-//! when the newer process removes its own.
+//! Two processes may want the same entry. The newer one replaces the other's entry once; after
+//! that, each only fills the key if it is free. The entry of a killed process is replaced at once.
+//! The entry of a process that runs on the same machine is replaced after a trial period, and
+//! restored when the newer process removes its own.
 //!
 //! An update is a short series of requests. The driver sends each with its usual retries, and under
 //! its fence if it has one, so [`LeasedKey`] is not a [`Machine`](super::Machine) of raw lines.
@@ -25,7 +25,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use crate::client::{Error, decode, name};
+use crate::client::{Error, decode, driver, name};
 use crate::identity::{ClusterId, LeaseId};
 use crate::key::Key;
 use crate::ops::compare::{Compare, Conditions, Relation, Target};
@@ -300,8 +300,7 @@ impl LeasedKey {
             if now < self.trial_ends_at {
                 return Ok(None);
             }
-            self.displaced =
-                Value::try_from(old.value_bytes().to_vec()).ok().map(|value| (lease, value));
+            self.displaced = Some((lease, driver::value_of(old.clone())?));
         }
         let if_absent = old.is_none();
         let if_revision = old.map(|item| item.mod_revision);

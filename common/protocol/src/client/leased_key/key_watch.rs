@@ -1,7 +1,8 @@
 //! Reports that an entry may have changed, so that its owner can store it again at once. Without
 //! this watch, a deleted entry would be noticed only at the next renewal.
 
-use crate::client::leased_key::RETRY_PAUSE;
+use std::time::Duration;
+
 use crate::client::watch::{Event, PROGRESS, Watches};
 use crate::client::{Error, Machine, Output, Policy};
 use crate::key::Key;
@@ -9,6 +10,9 @@ use crate::ops::admin::Watch;
 use crate::ops::keys::Selection;
 use crate::ops::request::Request;
 use crate::time::Time;
+
+/// The pause before a watch starts anew that the node has refused or can't resume.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// A [`Machine`] that has an event whenever a key may have changed. It never fails.
 #[derive(Debug)]
@@ -29,7 +33,7 @@ impl KeyWatch {
     /// Starts the watch anew if it has failed. It needs no history, since each start is reported.
     fn recover(&mut self, now: Time, outcome: Result<(), Error>) -> Result<(), Error> {
         if outcome.is_err() {
-            self.watches.start_over(now + RETRY_PAUSE);
+            self.watches.start_over(now + RESTART_PAUSE);
         }
         Ok(())
     }

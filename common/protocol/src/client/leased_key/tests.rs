@@ -65,7 +65,7 @@ fn a_key_per_lease_is_written_when_it_changes_and_forgets_a_replaced_cluster() {
 }
 
 proptest! {
-    /// Whatever has failed, expired or was deleted, one update stores the entry, and one removes it.
+    /// After any failures, expiries and deletions, one update stores the entry, and one removes it.
     #[test]
     fn an_entry_recovers_from_any_faults(
         faults in prop::collection::vec((0..4_u8, 0..4_usize, any::<bool>()), 0..12)
