@@ -70,7 +70,7 @@ fn a_program_and_a_script_share_a_queue() -> Result<(), Error> {
     assert!(queue.take(Take::new().wait(NO_WAIT))?.is_none());
 
     let waiting = thread::spawn(move || queue.take(Take::new().ttl(LONG)));
-    eventually("the worker is idle", || keys(&client, "queue/q/sleep/").len() == 1);
+    eventually("the worker is idle", || has_idle_worker(&client));
     assert_eq!(script(&cluster, "queue push q letter").0, 0);
     let item = waiting.join().expect("it does not panic")?.expect("it waits");
     assert_eq!(item.text(), Some("letter"));
@@ -196,7 +196,7 @@ fn waiters_outlast_a_killed_leader_and_a_restart() -> Result<(), Box<dyn std::er
         thread::spawn(move || runtime.block_on(program.lock("l")).map(drop)),
         thread::spawn(move || queue.take(Take::new())?.expect("it waits").complete()),
     ];
-    eventually("all wait", || waiting(&client) == 2 && keys(&client, "queue/q/sleep/").len() == 1);
+    eventually("all wait", || waiting(&client) == 2 && has_idle_worker(&client));
     cluster.kill(leader);
     client.put("after", "the election")?;
     cluster.kill_all();
@@ -250,6 +250,11 @@ fn code<T>(outcome: Result<T, Error>) -> Option<ErrorCode> {
 fn keys(client: &Client, prefix: &str) -> Vec<String> {
     let entries = client.list(distdb_client::Range::prefix(prefix)).expect("the cluster is up");
     entries.map(|entry| entry.expect("the cluster is up").key).collect()
+}
+
+/// No other key of a queue begins with the letter of the idle workers' folder.
+fn has_idle_worker(client: &Client) -> bool {
+    !keys(client, "queue/q/s").is_empty()
 }
 
 /// Returns how many clients wait for the lock `l`.

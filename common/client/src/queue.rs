@@ -70,3 +70,112 @@ pub(crate) fn to_once_id(id: &str) -> Result<OnceId, Error> {
     OnceId::new(id.into())
         .ok_or_else(|| invalid(ErrorCode::BadRequest, "the id of a push must have 1 to 256 bytes"))
 }
+
+/// Defines the pushes of `Queue`, and `QueueItem`, for the blocking or the tokio client.
+///
+/// `$driver` is that client's driver, and `$run` is applied to each future of the shared logic. The
+/// rest is as for [`methods`](crate::shared_methods::methods).
+macro_rules! queue_methods {
+    ($driver:ident, $run:path, $($async:ident)?; $($await:tt)*) => {
+        impl Queue {
+            /// Adds an item at the end, and returns its id.
+            ///
+            /// # Errors
+            ///
+            /// Fails once 90% of the cluster's quota is in use, because workers need the rest.
+            pub $($async)? fn push(&self, value: impl AsRef<[u8]>) -> Result<String, Error> {
+                self.add(to_value(value.as_ref())?, None)$($await)*
+            }
+
+            /// Like [`Self::push`], but safe to repeat: for 24 hours, a push with the same `id` and
+            /// `value` adds nothing, even after the item is done. The `id` has 1 to 256 bytes.
+            ///
+            /// # Errors
+            ///
+            /// Also fails if `id` was used for another value or queue. An error describes only its
+            /// own attempt, so repeat the push until it succeeds.
+            pub $($async)? fn push_once(
+                &self,
+                id: &str,
+                value: impl AsRef<[u8]>,
+            ) -> Result<String, Error> {
+                self.add(to_value(value.as_ref())?, Some(to_once_id(id)?))$($await)*
+            }
+        }
+
+        /// An item that this process has taken, created by [`Queue::take`].
+        ///
+        /// Dropping the guard frees the item, and uses one of its tries, as a crash would. The item
+        /// is held under a [`Lease`]; if that is lost, another worker may take the item.
+        #[derive(Debug)]
+        #[must_use = "the item counts as done only after `complete`"]
+        pub struct QueueItem {
+            job: Job,
+            lease: Lease,
+            driver: $driver,
+        }
+
+        impl QueueItem {
+            /// Returns the id that the item got when it was pushed.
+            pub fn id(&self) -> &str {
+                &self.job.id
+            }
+
+            /// Returns the item's value.
+            pub fn value(&self) -> &[u8] {
+                self.job.value.as_bytes()
+            }
+
+            /// Returns the value as a string, or `None` if it is not valid UTF-8.
+            pub fn text(&self) -> Option<&str> {
+                std::str::from_utf8(self.value()).ok()
+            }
+
+            /// Returns the number of this try, counting from 1.
+            pub fn attempt(&self) -> u32 {
+                u32::try_from(self.job.attempt).unwrap_or(1)
+            }
+
+            /// Returns the lease under which the item is held.
+            pub fn lease(&self) -> &Lease {
+                &self.lease
+            }
+
+            /// Fails if the item may have been lost. The check is local, and sends no request.
+            pub fn check(&self) -> Result<(), Error> {
+                self.lease.remaining().map(drop)
+            }
+
+            /// Removes the item from the queue.
+            ///
+            /// # Errors
+            ///
+            /// Fails if another worker has taken the item since, or if the cluster can't be reached
+            /// for the lease's TTL. The item may then be processed again.
+            pub $($async)? fn complete(mut self) -> Result<(), Error> {
+                let stored = $run(self.job.complete(&mut self.driver))$($await)*;
+                self.end(stored)$($await)*
+            }
+
+            /// Frees the item for another try, after the delay of [`Take::retry_after`]. If this
+            /// was its last try, the item moves to the queue `NAME.failed`.
+            pub $($async)? fn fail(mut self) -> Result<(), Error> {
+                let stored = $run(self.job.fail(&mut self.driver))$($await)*;
+                self.end(stored)$($await)*
+            }
+
+            /// Frees the item without counting this try, as when the program is told to stop.
+            pub $($async)? fn release(mut self) -> Result<(), Error> {
+                let stored = $run(self.job.release(&mut self.driver))$($await)*;
+                self.end(stored)$($await)*
+            }
+
+            $($async)? fn end(self, stored: Result<(), Error>) -> Result<(), Error> {
+                // If this fails, the lease expires by itself.
+                let _ = self.lease.revoke()$($await)*;
+                stored
+            }
+        }
+    };
+}
+pub(crate) use queue_methods;

@@ -12,6 +12,12 @@ use crate::tokio::Client;
 #[derive(Debug)]
 pub(super) struct TokioDriver(pub(super) Client);
 
+impl TokioDriver {
+    pub(super) fn of(client: &Client) -> Self {
+        Self(client.clone())
+    }
+}
+
 impl Driver for TokioDriver {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
         let client = &self.0;

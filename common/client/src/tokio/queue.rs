@@ -7,12 +7,13 @@ use distdb_protocol::client::driver::Driver;
 use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::request::{Call, OnceId};
 use distdb_protocol::time::Time;
+use distdb_protocol::value::Value;
 use tokio::time::timeout_at;
 
 use crate::key_value::to_value;
-use crate::queue::{Take, to_once_id};
+use crate::queue::{Take, queue_methods, to_once_id};
 use crate::raw::Clock;
 use crate::tokio::driver::TokioDriver;
 use crate::tokio::lease::clean_up;
@@ -39,29 +40,6 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Adds an item at the end, and returns its id.
-    ///
-    /// # Errors
-    ///
-    /// Fails once 90% of the cluster's quota is in use, because workers need the rest.
-    pub async fn push(&self, value: impl AsRef<[u8]>) -> Result<String, Error> {
-        let value = to_value(value.as_ref())?;
-        queue::push(&mut TokioDriver(self.client.clone()), &self.keys, value, None).await
-    }
-
-    /// Like [`Self::push`], but safe to repeat: for 24 hours, a push with the same `id` and `value`
-    /// adds nothing, even after the item is done. The `id` has 1 to 256 bytes.
-    ///
-    /// # Errors
-    ///
-    /// Also fails if `id` was used for another value or queue. An error describes only its own
-    /// attempt, so repeat the push until it succeeds.
-    pub async fn push_once(&self, id: &str, value: impl AsRef<[u8]>) -> Result<String, Error> {
-        let value = to_value(value.as_ref())?;
-        queue::push(&mut TokioDriver(self.client.clone()), &self.keys, value, Some(to_once_id(id)?))
-            .await
-    }
-
     /// Takes the oldest free item, and waits for one if necessary, also through an outage.
     ///
     /// Returns `None` if no item has become free within [`Take::wait`]. If the cluster can't be
@@ -70,7 +48,7 @@ impl Queue {
     /// Dropping the future leaves no item taken, and uses none of its tries.
     pub async fn take(&self, options: Take) -> Result<Option<QueueItem>, Error> {
         let client = &self.client;
-        let driver = TokioDriver(client.clone());
+        let driver = TokioDriver::of(client);
         let mut taking = Taking {
             take: options.worker(&self.keys, client.policy)?,
             worker: Worker { driver, watch_link: client.link(), lease: None },
@@ -84,85 +62,20 @@ impl Queue {
             return Ok(None);
         };
         let lease = taking.worker.lease.take().expect("an item has a lease");
-        Ok(Some(QueueItem { job, lease, driver: TokioDriver(client.clone()) }))
+        Ok(Some(QueueItem { job, lease, driver: TokioDriver::of(client) }))
+    }
+
+    async fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {
+        queue::push(&mut TokioDriver::of(&self.client), &self.keys, value, once).await
     }
 }
 
-/// An item that this process has taken, created by [`Queue::take`].
-///
-/// Dropping the guard frees the item, and uses one of its tries, as a crash would. The item is held
-/// under a [`Lease`]; if that is lost, another worker may take the item.
-#[derive(Debug)]
-#[must_use = "the item counts as done only after `complete`"]
-pub struct QueueItem {
-    job: Job,
-    lease: Lease,
-    driver: TokioDriver,
-}
+queue_methods!(TokioDriver, std::convert::identity, async; .await);
 
 impl QueueItem {
-    /// Returns the id that the item got when it was pushed.
-    pub fn id(&self) -> &str {
-        &self.job.id
-    }
-
-    /// Returns the item's value.
-    pub fn value(&self) -> &[u8] {
-        self.job.value.as_bytes()
-    }
-
-    /// Returns the value as a string, or `None` if it is not valid UTF-8.
-    pub fn text(&self) -> Option<&str> {
-        std::str::from_utf8(self.value()).ok()
-    }
-
-    /// Returns the number of this try, counting from 1.
-    pub fn attempt(&self) -> u32 {
-        u32::try_from(self.job.attempt).unwrap_or(1)
-    }
-
-    /// Returns the lease under which the item is held.
-    pub fn lease(&self) -> &Lease {
-        &self.lease
-    }
-
-    /// Fails if the item may have been lost. The check is local, and sends no request.
-    pub fn check(&self) -> Result<(), Error> {
-        self.lease.remaining().map(drop)
-    }
-
     /// Waits until the item is lost, and returns the reason. This method is cancel safe.
     pub async fn lost(&self) -> Error {
         self.lease.lost().await
-    }
-
-    /// Removes the item from the queue.
-    ///
-    /// # Errors
-    ///
-    /// Fails if another worker has taken the item since, or if the cluster can't be reached for the
-    /// lease's TTL. The item may then be processed again.
-    pub async fn complete(mut self) -> Result<(), Error> {
-        let stored = self.job.complete(&mut self.driver).await;
-        self.end(stored).await
-    }
-
-    /// Frees the item for another try, after the delay of [`Take::retry_after`]. If this was its
-    /// last try, the item moves to the queue `NAME.failed`.
-    pub async fn fail(mut self) -> Result<(), Error> {
-        let stored = self.job.fail(&mut self.driver).await;
-        self.end(stored).await
-    }
-
-    /// Frees the item without counting this try, as when the program is told to stop.
-    pub async fn release(mut self) -> Result<(), Error> {
-        let stored = self.job.release(&mut self.driver).await;
-        self.end(stored).await
-    }
-
-    async fn end(self, stored: Result<(), Error>) -> Result<(), Error> {
-        let _ = self.lease.revoke().await; // If that fails, the lease expires by itself.
-        stored
     }
 }
 

@@ -89,7 +89,10 @@ fn a_busy_lock_leaves_its_lease_for_the_driver_to_revoke() {
 proptest! {
     /// However late the lease and the lock are granted, the TTL counts from the first request.
     #[test]
-    fn a_lock_is_held_only_with_half_of_its_lease_left(leased_at in 0..9_000_u64, wait in 0..9_000_u64) {
+    fn a_lock_is_held_only_with_half_of_its_lease_left(
+        leased_at in 0..9_000_u64,
+        wait in 0..9_000_u64,
+    ) {
         let mut acquire = leased(None, leased_at);
         acquire.on_claimed(&Claimed { token: 7, lease: LeaseId(1) });
         let is_held = acquire.step(at(leased_at + wait)).unwrap().is_some();

@@ -42,5 +42,8 @@ impl Driver for ScriptedDriver {
 
 /// Returns a key with its value, as the answer to a `get` or as an item of a list.
 pub(in crate::client) fn item(key: &str, value: &str) -> Json {
-    json!({ "found": true, "key": key, "value": value, "create_revision": 1, "mod_revision": 1, "version": 1 })
+    json!({
+        "found": true, "key": key, "value": value,
+        "create_revision": 1, "mod_revision": 1, "version": 1,
+    })
 }

@@ -1,4 +1,4 @@
-//! A queue's worker: it waits for items, and claims them under a lease that lasts while it has work.
+//! A queue's worker: it waits for items, and claims them under a lease that ends when it is idle.
 
 use std::time::Duration;
 
