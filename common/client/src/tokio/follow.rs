@@ -49,7 +49,7 @@ impl Follower {
     pub async fn changed(&mut self) {
         if self.keys.changed().await.is_err() {
             // The task's runtime has shut down, so nothing will change.
-            std::future::pending().await
+            std::future::pending::<()>().await;
         }
     }
 

@@ -178,7 +178,7 @@ impl Script {
                 Output::Send(call, _) => self.sent.push(*call),
                 Output::Disconnect => {}
                 Output::Event(Event::Loaded(update) | Event::Advanced(update)) => {
-                    self.apply(update)
+                    self.apply(update);
                 }
                 Output::Event(Event::Dropped(_)) => self.keys.clear(),
                 Output::Event(Event::Current) => self.is_current = true,
