@@ -1,0 +1,169 @@
+"""The classes whose methods block. aio.py has the same for asyncio."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Optional, TypeVar
+
+from . import _base, _native
+from ._errors import Closed
+from ._results import Changes, Event, Leader
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec, Self
+
+    P = ParamSpec("P")
+N = TypeVar("N")
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+def _opening(
+    start: Callable[Concatenate[N, P], _native.Task[T]], wrap: Callable[[T], R]
+) -> Callable[Concatenate[_base.Wrapper[N], P], R]:
+    """Makes a method that waits for the task of `start`, and passes its result to `wrap`."""
+
+    @functools.wraps(start)
+    def method(self: _base.Wrapper[N], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return wrap(start(self._native, *args, **kwargs).wait())
+
+    return method
+
+
+def _waiting(
+    start: Callable[Concatenate[N, P], _native.Task[T]],
+) -> Callable[Concatenate[_base.Wrapper[N], P], T]:
+    """Makes a method that waits for the task of `start`, and returns its result."""
+    return _opening(start, lambda result: result)
+
+
+class _Closing:
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self: _base.Closable, *_: object) -> None:
+        self.close()
+
+
+class _Stream(_base.Stream[T], _Closing):
+    def next(self, timeout: float | None = None) -> T:
+        """Waits for the next item. Raises Timeout after `timeout` seconds, and loses nothing."""
+        return self._native.next(timeout).wait()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return self.next()
+        except Closed:
+            raise StopIteration from None
+
+
+class Watch(_Stream[Event], _base.Watch):
+    """An iterator of each Event of some keys, in order.
+
+    It resumes by itself after a restart or a change of leader, without a gap or a duplicate. It
+    raises Compacted if the changes that it has missed are no longer in the history.
+    """
+
+    def next_changes(self, timeout: float | None = None) -> Changes:
+        """Waits for the events of the next revision, such as all of a transaction."""
+        return self._native.next_changes(timeout).wait()
+
+
+class Observer(_Stream[Optional[Leader]]):
+    """An iterator of each Leader of an election, with None while nobody leads."""
+
+
+class Follower(_base.Follower, _Closing):
+    """A read-only mapping from whole keys to entries, which is updated in the background.
+
+    Reads are local. During an outage, they return the last known entries.
+    """
+
+    wait_changed = _waiting(_native.Follower.wait_changed)
+
+
+class _Guard(_base.Guard):
+    release = _waiting(_native.Guard.release)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        with self._leaving(error) as task:
+            task.wait()
+
+
+class _Leased(_Guard):
+    wait_lost = _waiting(_native.Guard.wait_lost)
+
+
+class Lease(_Leased, _base.Lease):
+    """A lease that is renewed in the background. Its keys go when it is released."""
+
+
+class Lock(_Leased, _base.Lock):
+    """A held lock, or a leadership. Leaving its `with` block raises LeaseLost if it was lost."""
+
+
+class Run(_Leased, _base.Lock):
+    """A run of a job of `once`. It counts as done if its `with` block raises no exception."""
+
+    complete = _waiting(_native.Guard.complete)
+
+
+class Item(_Leased, _base.Item):
+    """An item of a queue. It is removed if its `with` block raises no exception.
+
+    An exception returns the item and uses one of its tries. Ctrl-C and SystemExit use none.
+    """
+
+    complete = _waiting(_native.Guard.complete)
+    fail = _waiting(_native.Guard.fail)
+
+
+class Registration(_Guard, _base.Registration):
+    """The entry of a service's instance. It is restored after an outage, until it is released."""
+
+
+class Queue(_base.Wrapper[_native.Queue]):
+    """A work queue, the same as that of `distdbctl queue`. Each item is done at least once."""
+
+    push = _waiting(_native.Queue.push)
+    take = _opening(_native.Queue.take, Item)
+
+
+class Client(_base.Client, _Closing):
+    """A blocking client. Threads may share it, and it goes on working in a forked child.
+
+    A wait releases the GIL, and Ctrl-C ends it.
+    """
+
+    get = _waiting(_native.Client.get)
+    put = _waiting(_native.Client.put)
+    swap = _waiting(_native.Client.swap)
+    delete = _waiting(_native.Client.delete)
+    delete_prefix = _waiting(_native.Client.delete_prefix)
+    delete_range = _waiting(_native.Client.delete_range)
+    delete_all = _waiting(_native.Client.delete_all)
+    incr = _waiting(_native.Client.incr)
+    list = _waiting(_native.Client.list)
+    txn = _waiting(_native.Client.txn)
+    leader = _waiting(_native.Client.leader)
+    call = _waiting(_native.Client.call)
+
+    watch = _opening(_native.Client.watch, Watch)
+    observe = _opening(_native.Client.observe, Observer)
+    follow = _opening(_native.Client.follow, Follower)
+    lease = _opening(_native.Client.lease, Lease)
+    lock = _opening(_native.Client.lock, Lock)
+    elect = _opening(_native.Client.elect, Lock)
+    register = _opening(_native.Client.register, Registration)
+    once = _opening(_native.Client.once, Run)
+
+    def queue(self, name: str) -> Queue:
+        """Returns the Queue `name`. It sends no request."""
+        return Queue(self._native.queue(name))

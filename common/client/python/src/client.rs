@@ -1,0 +1,413 @@
+//! The operations of a client.
+
+#![expect(clippy::too_many_arguments, reason = "these are Python's keyword arguments")]
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use distdb_client::protocol::request::Call;
+use distdb_client::tokio as library;
+use distdb_client::{Config, Error, Lock, Once, Range, Service, Txn, Watch};
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use serde_json::value::RawValue;
+
+use crate::arguments::{Builder, Keys, Lease, PutOptions, Seconds, Sockets, Value};
+use crate::failure::Failure;
+use crate::follower::Follower;
+use crate::guard::{Held, NewGuard};
+use crate::queue::Queue;
+use crate::results::{Entries, ToPython};
+use crate::runtime::{ProcessLocal, Runtime, lock};
+use crate::stream::Stream;
+use crate::task::Task;
+use crate::txn::{self, Compare, Op};
+
+/// A client whose operations return tasks.
+#[pyclass(frozen, module = "distdb._native")]
+#[derive(Clone)]
+pub(crate) struct Client {
+    config: Config,
+    timeout: Duration,
+    /// The library's client, which the first request creates. A forked child creates another, with
+    /// its own connection and request ids.
+    shared: Arc<Mutex<Option<ProcessLocal<library::Client>>>>,
+}
+
+impl Client {
+    pub(crate) fn library(&self) -> library::Client {
+        let mut shared = lock(&self.shared);
+        if let Some(Ok(client)) = shared.as_ref().map(ProcessLocal::get) {
+            return client.with_timeout(self.timeout);
+        }
+        let client = library::Client::new(self.config.clone());
+        *shared = Some(ProcessLocal::new(client.clone()));
+        client.with_timeout(self.timeout)
+    }
+
+    fn start<T, F>(&self, py: Python<'_>, work: impl FnOnce(library::Client) -> F) -> PyResult<Task>
+    where
+        T: ToPython + Send,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        Task::spawn(py, work(self.library()))
+    }
+
+    fn acquire(
+        &self,
+        py: Python<'_>,
+        lock: Lock,
+        ttl: f64,
+        wait: Option<Seconds>,
+    ) -> PyResult<Task> {
+        let lock = lock.ttl(Seconds::to_duration(ttl)?).with(wait, |lock, wait| lock.wait(wait.0));
+        let runtime = Runtime::current(py)?;
+        self.start(py, |client| async move {
+            let lock = client.lock(lock).await?;
+            let token = lock.token();
+            Ok((NewGuard::new(runtime, Held::Lock(lock)), token))
+        })
+    }
+}
+
+#[pymethods]
+impl Client {
+    #[new]
+    fn new(
+        socket: Option<Sockets>,
+        timeout: Seconds,
+        session: bool,
+        daemon_user: Option<String>,
+    ) -> Result<Self, Failure> {
+        let config = socket
+            .map_or_else(Config::from_env, |sockets| Ok(Config::new(sockets.0)))?
+            .timeout(timeout.0)
+            .with_flag(session, Config::session)
+            .with(daemon_user.as_deref(), Config::daemon_user);
+        Ok(Self { config, timeout: timeout.0, shared: Arc::default() })
+    }
+
+    fn with_timeout(&self, timeout: Seconds) -> Self {
+        Self { timeout: timeout.0, ..self.clone() }
+    }
+
+    fn close(&self) {
+        *lock(&self.shared) = None;
+    }
+
+    /// Returns the Entry of `key`, or None if the key does not exist.
+    fn get(&self, py: Python<'_>, key: String) -> PyResult<Task> {
+        self.start(py, |client| async move { client.get(&key).await })
+    }
+
+    /// Stores `value`, which is str or bytes, and returns the revision of the write.
+    ///
+    /// Raises ConditionFailed if the key exists despite `if_absent`, or was not last written at
+    /// `if_revision`. Raises Fenced if the lock with the token `fence` has had a later holder.
+    /// The key is removed when `lease` ends, or after `ttl` seconds. With `once`, a write that is
+    /// repeated with the same text within 24 hours is not applied again.
+    #[pyo3(signature = (
+        key, value, *, if_absent=false, if_revision=None, fence=None, lease=None, ttl=None,
+        once=None
+    ))]
+    fn put(
+        &self,
+        py: Python<'_>,
+        key: String,
+        value: Value,
+        if_absent: bool,
+        if_revision: Option<u64>,
+        fence: Option<u64>,
+        lease: Option<Lease>,
+        ttl: Option<Seconds>,
+        once: Option<String>,
+    ) -> PyResult<Task> {
+        let previous = false;
+        let options = PutOptions { if_absent, if_revision, fence, lease, ttl, once, previous };
+        let put = options.put(&key, value);
+        self.start(py, |client| async move { Ok(client.write(put).await?.revision) })
+    }
+
+    /// Stores `value` as `put` does, and returns the bytes that it has replaced, or None.
+    #[pyo3(signature = (
+        key, value, *, if_revision=None, fence=None, lease=None, ttl=None, once=None
+    ))]
+    fn swap(
+        &self,
+        py: Python<'_>,
+        key: String,
+        value: Value,
+        if_revision: Option<u64>,
+        fence: Option<u64>,
+        lease: Option<Lease>,
+        ttl: Option<Seconds>,
+        once: Option<String>,
+    ) -> PyResult<Task> {
+        let options =
+            PutOptions { if_absent: false, if_revision, fence, lease, ttl, once, previous: true };
+        let put = options.put(&key, value);
+        self.start(py, |client| async move { Ok(client.write(put).await?.previous) })
+    }
+
+    /// Removes `key`, and returns whether it existed.
+    ///
+    /// Raises Fenced if the lock with the token `fence` has had a later holder.
+    #[pyo3(signature = (key, *, fence=None))]
+    fn delete(&self, py: Python<'_>, key: String, fence: Option<u64>) -> PyResult<Task> {
+        self.start(py, |client| async move {
+            match fence {
+                Some(token) => client.delete_fenced(&key, token).await,
+                None => client.delete(&key).await,
+            }
+        })
+    }
+
+    /// Removes the keys that begin with `prefix`, and returns their number.
+    ///
+    /// Refuses "" and "/", which usually come from an empty variable.
+    fn delete_prefix(&self, py: Python<'_>, prefix: String) -> PyResult<Task> {
+        self.start(py, |client| async move { client.delete_prefix(&prefix).await })
+    }
+
+    /// Removes the keys in raft mode from `start` up to, but not including, `end`, and returns
+    /// their number.
+    fn delete_range(&self, py: Python<'_>, start: String, end: String) -> PyResult<Task> {
+        self.start(py, |client| async move { client.delete_range(&start, &end).await })
+    }
+
+    /// Removes all keys, and returns their number.
+    fn delete_all(&self, py: Python<'_>) -> PyResult<Task> {
+        self.start(py, |client| async move { client.delete_all().await })
+    }
+
+    /// Adds `delta` to the integer under `key`, and returns the new value. A missing key is 0.
+    #[pyo3(signature = (key, delta=1))]
+    fn incr(&self, py: Python<'_>, key: String, delta: i64) -> PyResult<Task> {
+        self.start(py, |client| async move { client.incr(&key, delta).await })
+    }
+
+    /// Returns the Entries whose keys begin with `prefix`, in the order of the keys.
+    ///
+    /// `between=(start, end)` selects the keys from start up to, but not including, end. A `limit`
+    /// of 0 is none. `at` reads a past revision. `stale` reads the node's own copy, which needs no
+    /// quorum but may be out of date.
+    #[pyo3(signature = (
+        prefix=None, *, between=None, limit=0, keys_only=false, at=None, stale=false
+    ))]
+    fn list(
+        &self,
+        py: Python<'_>,
+        prefix: Option<String>,
+        between: Option<(String, String)>,
+        limit: u64,
+        keys_only: bool,
+        at: Option<u64>,
+        stale: bool,
+    ) -> PyResult<Task> {
+        let range = match (prefix, between) {
+            (prefix, None) => Range::prefix(&prefix.unwrap_or_default()),
+            (None, Some((start, end))) => Range::between(&start, &end),
+            (Some(_), Some(_)) => return Err(PyTypeError::new_err("give prefix or between")),
+        };
+        let range = range
+            .limit(limit)
+            .with_flag(keys_only, Range::keys_only)
+            .with(at, Range::at)
+            .with_flag(stale, Range::stale);
+        self.start(py, |client| async move {
+            let list = client.list(range).await?;
+            let revision = list.revision();
+            Ok(Entries { entries: list.collect().await?, revision, more: false })
+        })
+    }
+
+    /// Applies the operations `then` if all conditions `when` hold, and otherwise `otherwise`, in
+    /// one atomic step. Returns a TxnResult, which is true if the conditions held.
+    ///
+    /// Raises Fenced, and applies neither, if the lock with the token `fence` has had a later
+    /// holder.
+    #[pyo3(signature = (*, when=Vec::new(), then=Vec::new(), otherwise=Vec::new(), fence=None))]
+    fn txn(
+        &self,
+        py: Python<'_>,
+        when: Vec<Compare>,
+        then: Vec<Op>,
+        otherwise: Vec<Op>,
+        fence: Option<u64>,
+    ) -> PyResult<Task> {
+        let txn = txn::build(when, then, otherwise).with(fence, Txn::fence);
+        self.start(py, |client| async move { client.txn(txn).await })
+    }
+
+    /// Begins a Watch of one `key`, of a `prefix`, or of the keys `between=(start, end)`.
+    ///
+    /// It yields every change from now on, or from the revision `start`. To miss nothing after a
+    /// `list`, start at the list's revision plus one. With `previous`, events have the old value.
+    #[pyo3(signature = (key=None, *, prefix=None, between=None, start=None, previous=false))]
+    fn watch(
+        &self,
+        py: Python<'_>,
+        key: Option<String>,
+        prefix: Option<String>,
+        between: Option<(String, String)>,
+        start: Option<u64>,
+        previous: bool,
+    ) -> PyResult<Task> {
+        let watch = match Keys::of(key, prefix, between)? {
+            Keys::One(key) => Watch::key(&key),
+            Keys::Prefix(prefix) => Watch::prefix(&prefix),
+            Keys::Between(start, end) => Watch::between(&start, &end),
+        };
+        let watch = watch.with(start, Watch::from).with_flag(previous, Watch::previous);
+        self.start(py, |client| async move { client.watch(watch).await.map(Stream::of_watcher) })
+    }
+
+    /// Loads the keys that begin with `prefix`, and returns a Follower: a read-only mapping from
+    /// whole keys to entries, which stays current.
+    fn follow(&self, py: Python<'_>, prefix: String) -> PyResult<Task> {
+        Follower::start(py, self.clone(), prefix)
+    }
+
+    /// Creates a Lease, and renews it until it is released.
+    ///
+    /// If this process dies, the keys that are attached to the lease go after `ttl` seconds.
+    #[pyo3(signature = (ttl=10.0))]
+    fn lease(&self, py: Python<'_>, ttl: f64) -> PyResult<Task> {
+        let ttl = Seconds::to_duration(ttl)?;
+        let runtime = Runtime::current(py)?;
+        self.start(py, |client| async move {
+            Ok(NewGuard::new(runtime, Held::Lease(client.lease(ttl).await?)))
+        })
+    }
+
+    /// Waits for the lock `name`, and returns it as a Lock, for a `with` block.
+    ///
+    /// It is the same lock as that of `distdbctl lock`. If this process dies, the lock is free
+    /// after `ttl` seconds. Raises Busy if it is not granted within `wait` seconds. All who ask for
+    /// a `shared` lock can hold it together; with `slots`, so many can.
+    #[pyo3(signature = (name, ttl=10.0, wait=None, *, shared=false, slots=None))]
+    fn lock(
+        &self,
+        py: Python<'_>,
+        name: String,
+        ttl: f64,
+        wait: Option<Seconds>,
+        shared: bool,
+        slots: Option<u32>,
+    ) -> PyResult<Task> {
+        if shared && slots.is_some() {
+            return Err(PyTypeError::new_err("give shared or slots, not both"));
+        }
+        let lock = Lock::new(&name).with_flag(shared, Lock::shared).with(slots, Lock::slots);
+        self.acquire(py, lock, ttl, wait)
+    }
+
+    /// Waits to become the leader of the election `name`, and returns the leadership as a Lock.
+    ///
+    /// While this client leads, `leader` and `observe` show `value`. `ttl` and `wait` are those of
+    /// `lock`.
+    #[pyo3(signature = (name, value, ttl=10.0, wait=None))]
+    fn elect(
+        &self,
+        py: Python<'_>,
+        name: String,
+        value: Value,
+        ttl: f64,
+        wait: Option<Seconds>,
+    ) -> PyResult<Task> {
+        self.acquire(py, Lock::election(&name, value.0), ttl, wait)
+    }
+
+    /// Returns the bytes that the leader of the election `name` has published, or None if nobody
+    /// leads.
+    fn leader(&self, py: Python<'_>, name: String) -> PyResult<Task> {
+        self.start(py, |client| async move { client.leader(&name).await })
+    }
+
+    /// Returns an Observer, which yields the Leader of the election `name` now and after each
+    /// change, or None while nobody leads.
+    fn observe(&self, py: Python<'_>, name: String) -> PyResult<Task> {
+        self.start(py, |client| async move { client.observe(&name).await.map(Stream::of_observer) })
+    }
+
+    /// Registers `address` as an instance of `service`, and returns a Registration, for a `with`
+    /// block.
+    ///
+    /// The entry is that of `distdbctl register`, and distdb-dns serves it. The `instance` is by
+    /// default the node's name. If this process dies, the entry goes after `ttl` seconds.
+    #[pyo3(signature = (service, address, instance=None, *, ttl=10.0))]
+    fn register(
+        &self,
+        py: Python<'_>,
+        service: String,
+        address: String,
+        instance: Option<String>,
+        ttl: f64,
+    ) -> PyResult<Task> {
+        let service = Service::new(&service)
+            .ttl(Seconds::to_duration(ttl)?)
+            .with(instance.as_deref(), Service::instance);
+        let runtime = Runtime::current(py)?;
+        self.start(py, |client| async move {
+            let registration = client.register(service, &address).await?;
+            let key = registration.key().to_owned();
+            Ok((NewGuard::new(runtime, Held::Registration(registration)), key))
+        })
+    }
+
+    /// Returns a Run of the job `name`, for a `with` block. Raises AlreadyDone if the job has
+    /// already succeeded in this `period` of seconds.
+    ///
+    /// It excludes `distdbctl once` of the same name, and waits while another client runs the job.
+    /// `ttl` and `wait` are those of `lock`.
+    #[pyo3(signature = (name, period, ttl=10.0, wait=None))]
+    fn once(
+        &self,
+        py: Python<'_>,
+        name: String,
+        period: Seconds,
+        ttl: f64,
+        wait: Option<Seconds>,
+    ) -> PyResult<Task> {
+        let once = Once::new(&name)
+            .ttl(Seconds::to_duration(ttl)?)
+            .with(wait, |once, wait| once.wait(wait.0));
+        let runtime = Runtime::current(py)?;
+        let client = self.library();
+        Task::spawn(py, async move {
+            let run = client.once(once, period.0).await?.ok_or(Failure::AlreadyDone)?;
+            let token = run.token();
+            Ok::<_, Failure>((NewGuard::new(runtime, Held::Once(run)), token))
+        })
+    }
+
+    fn queue(&self, name: String) -> Result<Queue, Failure> {
+        Queue::new(self.clone(), name)
+    }
+
+    /// Sends any operation of the protocol except a watch, and returns its result as JSON values.
+    ///
+    /// For example: `call("lease_revoke", lease=id)`. It is retried as other requests are.
+    #[pyo3(signature = (op, /, **fields))]
+    fn call(
+        &self,
+        py: Python<'_>,
+        op: String,
+        fields: Option<Bound<'_, PyDict>>,
+    ) -> PyResult<Task> {
+        let fields = fields.unwrap_or_else(|| PyDict::new(py));
+        fields.set_item("op", op)?;
+        let line: String = py.import("json")?.call_method1("dumps", (fields,))?.extract()?;
+        let timeout = self.timeout;
+        self.start(py, |client| async move {
+            let call = Call::parse(line.as_bytes()).map_err(|error| error.failure)?;
+            if call.request.is_watch() {
+                let refusal = distdb_client::protocol::failure::Failure::bad_request;
+                return Err(refusal("use the method watch to begin a watch").into());
+            }
+            let client = client.with_timeout(call.timeout.unwrap_or(timeout));
+            Ok(client.request::<Box<RawValue>>(call).await?.0.result)
+        })
+    }
+}

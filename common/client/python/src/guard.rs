@@ -1,0 +1,261 @@
+//! Leases, locks, registrations, runs of `once` and queue items.
+//!
+//! A task on the runtime owns the library's guard, and Python has only a handle. So a destructor in
+//! Python never waits, a cancellation can't interrupt a release, and an exit releases the guards
+//! that Python has never dropped.
+
+use std::future::pending;
+use std::sync::{Arc, Mutex, Weak};
+
+use distdb_client::Error;
+use distdb_client::tokio::{Lease, LockGuard, OnceGuard, QueueItem, Registration};
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use tokio::sync::{RwLock, oneshot, watch};
+
+use crate::arguments::Seconds;
+use crate::failure::Failure;
+use crate::results::ToPython;
+use crate::runtime::{ProcessLocal, Runtime, lock};
+use crate::task::{Task, within};
+
+/// A guard of the client library.
+pub(crate) enum Held {
+    Lease(Lease),
+    Lock(LockGuard),
+    Once(OnceGuard),
+    Item(QueueItem),
+    Registration(Registration),
+}
+
+/// What has become of the work under a guard. Only `once` and queue items tell these apart.
+#[derive(Clone, Copy, PartialEq)]
+enum Outcome {
+    Complete,
+    Fail,
+    Release,
+}
+
+impl Held {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Lease(_) => "the lease",
+            Self::Lock(_) => "the lock",
+            Self::Once(_) => "the run",
+            Self::Item(_) => "the work on the item",
+            Self::Registration(_) => "the registration",
+        }
+    }
+
+    /// A registration has none of its own: it replaces each lease that it loses.
+    fn lease(&self) -> Option<&Lease> {
+        match self {
+            Self::Lease(lease) => Some(lease),
+            Self::Lock(lock) => Some(lock.lease()),
+            Self::Once(run) => Some(run.lease()),
+            Self::Item(item) => Some(item.lease()),
+            Self::Registration(_) => None,
+        }
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        match self {
+            Self::Lease(lease) => lease.remaining().map(drop),
+            Self::Lock(lock) => lock.check(),
+            Self::Once(run) => run.check(),
+            Self::Item(item) => item.check(),
+            Self::Registration(registration) => registration.check(),
+        }
+    }
+
+    async fn lost(&self) -> Error {
+        match self.lease() {
+            Some(lease) => lease.lost().await,
+            None => pending().await,
+        }
+    }
+
+    async fn end(self, outcome: Outcome) -> Result<(), Error> {
+        match (self, outcome) {
+            (Self::Lease(lease), _) => lease.revoke().await,
+            (Self::Lock(lock), _) => lock.unlock().await,
+            (Self::Once(run), Outcome::Complete) => run.complete().await,
+            (Self::Once(run), Outcome::Fail | Outcome::Release) => run.release().await,
+            (Self::Item(item), Outcome::Complete) => item.complete().await,
+            (Self::Item(item), Outcome::Fail) => item.fail().await,
+            (Self::Item(item), Outcome::Release) => item.release().await,
+            (Self::Registration(registration), _) => registration.close().await,
+        }
+    }
+}
+
+/// Python's handle of a guard. Dropping it drops the guard, in the background.
+#[pyclass(frozen, module = "distdb._native")]
+pub(crate) struct Guard {
+    name: &'static str,
+    /// The id of the guard's lease; empty for a registration.
+    #[pyo3(get)]
+    lease: String,
+    owner: ProcessLocal<OwnerHandle>,
+}
+
+/// The connections to the task that owns the guard.
+struct OwnerHandle {
+    /// The owner locks this for writing only to take the guard out, at its end.
+    held: Weak<RwLock<Option<Held>>>,
+    /// Why the lease was lost. The owner closes the channel when the guard ends.
+    loss: watch::Receiver<Option<Error>>,
+    /// `None` once Python has ended the guard.
+    end: Mutex<Option<oneshot::Sender<EndRequest>>>,
+}
+
+struct EndRequest {
+    outcome: Outcome,
+    reply: oneshot::Sender<Result<(), Error>>,
+}
+
+/// A guard on its way to Python. If a cancellation drops it there, no work has begun, so it is
+/// released: a queue item keeps its try.
+pub(crate) struct NewGuard(Option<Guard>);
+
+impl NewGuard {
+    pub(crate) fn new(runtime: &Runtime, held: Held) -> Self {
+        let name = held.name();
+        let lease = held.lease().map(|lease| lease.id().to_string()).unwrap_or_default();
+        let held = Arc::new(RwLock::new(Some(held)));
+        let (report_loss, loss) = watch::channel(None);
+        let (end, end_request) = oneshot::channel();
+        let owner = OwnerHandle { held: Arc::downgrade(&held), loss, end: Some(end).into() };
+        runtime.handle.spawn(own(held, report_loss, end_request, runtime.is_exiting.subscribe()));
+        Self(Some(Guard { name, lease, owner: ProcessLocal::new(owner) }))
+    }
+}
+
+impl ToPython for NewGuard {
+    fn to_python(mut self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        self.0.take().into_bound_py_any(py)
+    }
+}
+
+impl Drop for NewGuard {
+    fn drop(&mut self) {
+        if let Some(guard) = &self.0 {
+            let _ = guard.request_end(Outcome::Release);
+        }
+    }
+}
+
+/// Owns a guard until Python ends it, drops its handle, or exits.
+async fn own(
+    slot: Arc<RwLock<Option<Held>>>,
+    loss: watch::Sender<Option<Error>>,
+    end_request: oneshot::Receiver<EndRequest>,
+    mut is_exiting: watch::Receiver<bool>,
+) {
+    let report_loss = async {
+        if let Some(held) = &*slot.read().await {
+            loss.send_replace(Some(held.lost().await));
+        }
+        pending().await
+    };
+    let request = tokio::select! {
+        biased;
+        request = end_request => request.ok(),
+        _ = is_exiting.changed() => None,
+        () = report_loss => None,
+    };
+    drop(loss);
+    let held = slot.write().await.take().expect("only the owner takes the guard");
+    if let Some(EndRequest { outcome, reply }) = request {
+        let _ = reply.send(held.end(outcome).await);
+    }
+}
+
+impl Guard {
+    fn request_end(
+        &self,
+        outcome: Outcome,
+    ) -> Result<oneshot::Receiver<Result<(), Error>>, Failure> {
+        let end = lock(&self.owner.get()?.end).take().ok_or(Failure::Closed(self.name))?;
+        let (reply, replied) = oneshot::channel();
+        end.send(EndRequest { outcome, reply }).map_err(|_| Failure::Closed(self.name))?;
+        Ok(replied)
+    }
+
+    fn end(&self, py: Python<'_>, outcome: Outcome) -> PyResult<Task> {
+        if outcome == Outcome::Release && !self.is_open() {
+            return Task::new(py, async { Ok(()) });
+        }
+        let reply = self.request_end(outcome)?;
+        let closed = Failure::Closed(self.name);
+        Task::new(py, async { Ok(reply.await.map_err(|_| closed)??) })
+    }
+
+    fn inspect<T>(&self, read: impl FnOnce(&Held) -> Result<T, Error>) -> Result<T, Failure> {
+        let slot = self.owner.get()?.held.upgrade().filter(|_| self.is_open());
+        let held = slot.as_ref().and_then(|slot| slot.try_read().ok());
+        let held = held.as_deref().and_then(Option::as_ref);
+        Ok(read(held.ok_or(Failure::Closed(self.name))?)?)
+    }
+}
+
+#[pymethods]
+impl Guard {
+    /// Returns whether this process has yet to end the guard, even if its lease is lost.
+    fn is_open(&self) -> bool {
+        self.owner.get().is_ok_and(|owner| lock(&owner.end).is_some())
+    }
+
+    fn is_held(&self) -> bool {
+        self.inspect(Held::check).is_ok()
+    }
+
+    fn check(&self) -> PyResult<()> {
+        Ok(self.inspect(Held::check)?)
+    }
+
+    fn remaining(&self) -> PyResult<f64> {
+        let remaining = self.inspect(|held| held.lease().map(Lease::remaining).transpose())?;
+        Ok(remaining.unwrap_or_default().as_secs_f64())
+    }
+
+    /// Waits until this is no longer held, and returns the reason as an Error.
+    ///
+    /// Returns None if it is still held after `timeout` seconds.
+    #[pyo3(signature = (timeout=None))]
+    fn wait_lost(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<Task> {
+        let loss = self.owner.get().map(|owner| owner.loss.clone());
+        let closed = Failure::Closed(self.name);
+        let reason = async move {
+            let mut loss = match loss {
+                Ok(loss) => loss,
+                Err(inherited) => return inherited,
+            };
+            let error = loss.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
+            error.map_or(closed, Failure::Client)
+        };
+        Task::new(py, async { Ok(within(timeout.map(|timeout| timeout.0), reason).await) })
+    }
+
+    /// Records the work as done, as leaving the `with` block without an exception does.
+    ///
+    /// Raises LeaseLost if another client may have taken the work over.
+    fn complete(&self, py: Python<'_>) -> PyResult<Task> {
+        self.end(py, Outcome::Complete)
+    }
+
+    /// Returns the item to its queue, and uses one of its tries.
+    ///
+    /// After its last try, the item moves to the queue NAME.failed.
+    fn fail(&self, py: Python<'_>) -> PyResult<Task> {
+        self.end(py, Outcome::Fail)
+    }
+
+    /// Gives this up, and waits until the cluster knows. A second call does nothing.
+    ///
+    /// A lock raises LeaseLost if it was lost before. A run of `once` does not count as done, and a
+    /// queue item keeps its try.
+    fn release(&self, py: Python<'_>) -> PyResult<Task> {
+        self.end(py, Outcome::Release)
+    }
+}

@@ -1,0 +1,47 @@
+//! The extension module `distdb._native`, which gives Python the tokio client of `distdb-client`.
+//!
+//! Each operation returns a [`task::Task`] at once. The classes in `package/distdb` wait for it,
+//! either by blocking or in asyncio, so each operation is written only here. Its doc comment
+//! becomes the docstring of both.
+//!
+//! *Invariants*
+//!
+//! - The runtime's thread never takes the GIL, and never holds a Python object.
+//! - Nothing waits while it holds the GIL, not even a destructor.
+//! - A forked child neither uses nor drops what belongs to its parent's runtime.
+
+mod arguments;
+mod client;
+mod failure;
+mod follower;
+mod guard;
+mod queue;
+mod results;
+mod runtime;
+mod stream;
+mod task;
+mod txn;
+
+// The GIL keeps `os.fork` from copying one of this module's mutexes while it is locked.
+#[pyo3::pymodule(gil_used = true)]
+mod _native {
+    use pyo3::prelude::*;
+
+    #[pymodule_export]
+    use crate::{
+        client::Client,
+        follower::Follower,
+        guard::Guard,
+        queue::Queue,
+        stream::Stream,
+        task::{Task, Wakeups},
+        txn::{Compare, Op},
+    };
+
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
+        crate::results::import_classes(module.py())?;
+        crate::runtime::stop_at_exit()
+    }
+}

@@ -1,0 +1,169 @@
+//! Converts the results of the client library to the classes of `distdb._results`.
+
+use distdb_client::{Changes, Entry, Event, Leader, OpResult, TxnResult};
+use pyo3::IntoPyObjectExt;
+use pyo3::exceptions::PyNotImplementedError;
+use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyBytes, PyModule, PyTuple};
+use serde_json::value::RawValue;
+
+use crate::failure::Failure;
+
+/// A result that the runtime's thread makes without the GIL, and Python's thread converts.
+pub(crate) trait ToPython: 'static {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>>;
+}
+
+static CLASSES: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+
+/// Imports the classes of the results, so that no later call has to wait for an import.
+pub(crate) fn import_classes(py: Python<'_>) -> PyResult<()> {
+    CLASSES.get_or_try_init(py, || py.import("distdb._results").map(Bound::unbind)).map(drop)
+}
+
+/// Calls a class of `distdb._results` with the values of its fields.
+macro_rules! construct {
+    ($py:ident, $class:ident $(, $field:expr)*) => {
+        CLASSES
+            .get($py)
+            .expect("importing the module has set it")
+            .bind($py)
+            .call_method1(pyo3::intern!($py, stringify!($class)), ($($field.to_python($py)?,)*))
+    };
+}
+
+macro_rules! converted_by_pyo3 {
+    ($($kind:ty),*) => {$(
+        impl ToPython for $kind {
+            fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+                self.into_bound_py_any(py)
+            }
+        }
+    )*};
+}
+
+converted_by_pyo3!(bool, u32, u64, i64, String, &'static str, Vec<u8>);
+converted_by_pyo3!(crate::follower::Follower, crate::stream::Stream);
+
+impl ToPython for () {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        Ok(py.None().into_bound(py))
+    }
+}
+
+impl<T: ToPython> ToPython for Option<T> {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        self.map_or_else(|| ().to_python(py), |value| value.to_python(py))
+    }
+}
+
+impl<A: ToPython, B: ToPython> ToPython for (A, B) {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        (self.0.to_python(py)?, self.1.to_python(py)?).into_bound_py_any(py)
+    }
+}
+
+/// Items that become a tuple.
+struct Tuple<T>(Vec<T>);
+
+impl<T: ToPython> ToPython for Tuple<T> {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        let items = self.0.into_iter().map(|item| item.to_python(py));
+        Ok(PyTuple::new(py, items.collect::<PyResult<Vec<_>>>()?)?.into_any())
+    }
+}
+
+/// An error that is returned, not raised.
+impl ToPython for Failure {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        PyErr::from(self).into_bound_py_any(py)
+    }
+}
+
+impl ToPython for Box<RawValue> {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        py.import("json")?.call_method1("loads", (PyBytes::new(py, self.get().as_bytes()),))
+    }
+}
+
+impl ToPython for Entry {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        construct!(
+            py,
+            Entry,
+            self.key,
+            self.value,
+            self.create_revision,
+            self.mod_revision,
+            self.version,
+            self.lease.map(|lease| lease.to_string()),
+            self.conflict,
+            Tuple(self.siblings)
+        )
+    }
+}
+
+/// The entries of a range of keys at one revision.
+pub(crate) struct Entries {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) revision: u64,
+    /// Whether a transaction has left out further keys of the range.
+    pub(crate) more: bool,
+}
+
+impl ToPython for Entries {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        construct!(py, Entries, Tuple(self.entries), self.revision, self.more)
+    }
+}
+
+impl ToPython for Event {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        let kind = self.kind.as_str();
+        construct!(py, Event, kind, self.key, self.value, self.revision, self.previous)
+    }
+}
+
+impl ToPython for Changes {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        construct!(py, Changes, Tuple(self.events), self.revision)
+    }
+}
+
+impl ToPython for Leader {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        construct!(py, Leader, self.value, self.token)
+    }
+}
+
+impl ToPython for TxnResult {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        let revision = self.revision;
+        let results = self.results.into_iter().map(|result| Step { result, revision }).collect();
+        construct!(py, TxnResult, self.succeeded, revision, Tuple(results))
+    }
+}
+
+/// The result of one operation of a transaction, with the revision of that transaction.
+struct Step {
+    result: OpResult,
+    revision: u64,
+}
+
+impl ToPython for Step {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        match self.result {
+            OpResult::Put(written) => written.previous.to_python(py),
+            OpResult::Get(entry) => entry.to_python(py),
+            OpResult::List { entries, more } => {
+                Entries { entries, revision: self.revision, more }.to_python(py)
+            }
+            OpResult::Delete(count) => count.to_python(py),
+            OpResult::Incr(value) => value.to_python(py),
+            OpResult::Txn(result) => result.to_python(py),
+            OpResult::TooLong { revision } => construct!(py, TooLong, revision),
+            other => Err(PyNotImplementedError::new_err(format!("unknown result: {other:?}"))),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The conditions and operations of transactions.
+
+use distdb_client::{self as library, Relation, Txn};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+use crate::arguments::{Lease, PutOptions, Value};
+
+pub(crate) fn build(when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Txn {
+    let txn = when.into_iter().map(|compare| compare.0).fold(Txn::new(), Txn::when);
+    let txn = then.into_iter().map(|op| op.0).fold(txn, Txn::then);
+    otherwise.into_iter().map(|op| op.0).fold(txn, Txn::otherwise)
+}
+
+/// A condition of a transaction.
+///
+/// A relation is one of "==", "!=", "<", "<=", ">" and ">=". For a key that does not exist, the
+/// version and both revisions count as 0, and every comparison of its value is false.
+#[pyclass(frozen, from_py_object, module = "distdb")]
+#[derive(Clone)]
+pub(crate) struct Compare(library::Compare);
+
+#[pymethods]
+impl Compare {
+    /// Compares the key's value with `value`, byte by byte.
+    #[staticmethod]
+    fn value(key: String, relation: String, value: Value) -> PyResult<Self> {
+        Ok(Self(library::Compare::value(&key, to_relation(&relation)?, value.0)))
+    }
+
+    /// Compares the number of writes to the key since it was created.
+    #[staticmethod]
+    fn version(key: String, relation: String, version: u64) -> PyResult<Self> {
+        Ok(Self(library::Compare::version(&key, to_relation(&relation)?, version)))
+    }
+
+    /// Compares the revision at which the key was created.
+    #[staticmethod]
+    fn create_revision(key: String, relation: String, revision: u64) -> PyResult<Self> {
+        Ok(Self(library::Compare::create_revision(&key, to_relation(&relation)?, revision)))
+    }
+
+    /// Compares the revision at which the key was last written.
+    #[staticmethod]
+    fn mod_revision(key: String, relation: String, revision: u64) -> PyResult<Self> {
+        Ok(Self(library::Compare::mod_revision(&key, to_relation(&relation)?, revision)))
+    }
+
+    /// Holds if the key exists.
+    #[staticmethod]
+    fn exists(key: String) -> Self {
+        Self(library::Compare::exists(&key))
+    }
+
+    /// Holds if the key does not exist.
+    #[staticmethod]
+    fn absent(key: String) -> Self {
+        Self(library::Compare::absent(&key))
+    }
+
+    /// Returns this condition for every key from its own key up to, but not including, `end`.
+    fn up_to(&self, end: String) -> Self {
+        Self(self.0.clone().up_to(&end))
+    }
+
+    /// Returns this condition for every key that begins with its own key.
+    fn as_prefix(&self) -> Self {
+        Self(self.0.clone().as_prefix())
+    }
+}
+
+fn to_relation(symbol: &str) -> PyResult<Relation> {
+    Ok(match symbol {
+        "==" => Relation::Equal,
+        "!=" => Relation::NotEqual,
+        "<" => Relation::Less,
+        "<=" => Relation::AtMost,
+        ">" => Relation::Greater,
+        ">=" => Relation::AtLeast,
+        _ => {
+            let message = format!("a relation is ==, !=, <, <=, > or >=, not {symbol:?}");
+            return Err(PyValueError::new_err(message));
+        }
+    })
+}
+
+/// An operation of a transaction. Each adds one result to `TxnResult.results`.
+#[pyclass(frozen, from_py_object, module = "distdb")]
+#[derive(Clone)]
+pub(crate) struct Op(library::Op);
+
+#[pymethods]
+impl Op {
+    /// Stores a value. The result is None, or with `previous` the bytes that it has replaced.
+    #[staticmethod]
+    #[pyo3(signature = (key, value, *, lease=None, previous=false))]
+    fn put(key: String, value: Value, lease: Option<Lease>, previous: bool) -> Self {
+        Self(PutOptions { lease, previous, ..PutOptions::default() }.put(&key, value).into())
+    }
+
+    /// Replaces the value of an existing key, and keeps its lease. The result is None.
+    #[staticmethod]
+    fn put_keeping_lease(key: String, value: Value) -> Self {
+        Self(library::Op::put_keeping_lease(&key, value.0))
+    }
+
+    /// Attaches an existing key to a lease, or with None detaches it. The result is None.
+    #[staticmethod]
+    fn set_lease(key: String, lease: Option<Lease>) -> Self {
+        Self(library::Op::set_lease(&key, lease.map(|lease| lease.0)))
+    }
+
+    /// Reads a key. The result is an Entry, or None.
+    #[staticmethod]
+    fn get(key: String) -> Self {
+        Self(library::Op::get(&key))
+    }
+
+    /// Reads the keys that begin with `prefix`. The result is Entries, which may be cut short.
+    #[staticmethod]
+    fn list(prefix: String) -> Self {
+        Self(library::Op::list(&prefix))
+    }
+
+    /// Reads the keys from `start` up to, but not including, `end`. The result is as for `list`.
+    #[staticmethod]
+    fn list_range(start: String, end: String) -> Self {
+        Self(library::Op::list_range(&start, &end))
+    }
+
+    /// Removes a key. The result is the number of removed keys.
+    #[staticmethod]
+    fn delete(key: String) -> Self {
+        Self(library::Op::delete(&key))
+    }
+
+    /// Removes the keys that begin with `prefix`, which must not be "" or "/". The result is their
+    /// number.
+    #[staticmethod]
+    fn delete_prefix(prefix: String) -> Self {
+        Self(library::Op::delete_prefix(&prefix))
+    }
+
+    /// Removes the keys from `start` up to, but not including, `end`. The result is their number.
+    #[staticmethod]
+    fn delete_range(start: String, end: String) -> Self {
+        Self(library::Op::delete_range(&start, &end))
+    }
+
+    /// Removes all keys in raft mode. The result is their number.
+    #[staticmethod]
+    fn delete_all() -> Self {
+        Self(library::Op::delete_all())
+    }
+
+    /// Adds `delta` to the integer under a key. The result is the new value.
+    #[staticmethod]
+    #[pyo3(signature = (key, delta=1))]
+    fn incr(key: String, delta: i64) -> Self {
+        Self(library::Op::incr(&key, delta))
+    }
+
+    /// Nests a transaction, whose conditions see the state before the outermost one. The result is
+    /// a TxnResult.
+    #[staticmethod]
+    #[pyo3(signature = (*, when=Vec::new(), then=Vec::new(), otherwise=Vec::new()))]
+    fn txn(when: Vec<Compare>, then: Vec<Self>, otherwise: Vec<Self>) -> Self {
+        Self(build(when, then, otherwise).into())
+    }
+}
