@@ -58,9 +58,11 @@ RUN_SIMULATOR = $(if $(filter dev,$(PROFILE)),$(WRAPPED) cargo test --workspace,
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 BUILD_DOCS := $(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
+PYTHON_PACKAGE := common/client/python
+PYTHON_TESTS := $(wildcard $(PYTHON_PACKAGE)/tests/test_*.py)
 SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release .ci/requirements.bash \
     $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
-    tests/jinja/judge.sh \
+    tests/jinja/judge.sh $(PYTHON_PACKAGE)/make.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(wildcard tests/*.bash tests/services/*sh tests/rehearsal/*sh tests/rehearsal/*/*sh) \
@@ -73,8 +75,8 @@ SLOW_TESTS := $(patsubst %,tests/bats/%.bats, \
 SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
 # Other tools may export ONLY, so it narrows `make test` only if it is on the command line.
 TEST_PATTERNS = $(if $(filter command,$(origin ONLY)),$(strip $(subst $(COMMA), ,$(value ONLY))))
-# Patterns that all end in .bats need no Rust test to be built.
-ONLY_SHELL_TESTS = $(and $(TEST_PATTERNS),$(if $(filter-out %.bats,$(TEST_PATTERNS)),,true))
+# Patterns that all end in .bats or .py need no Rust test to be built.
+ONLY_FILES = $(and $(TEST_PATTERNS),$(if $(filter-out %.bats %.py,$(TEST_PATTERNS)),,true))
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
@@ -88,7 +90,7 @@ OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prom
     echo 'warning: the tests that need these tools are skipped' >&2
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx services haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
+    check-all compat soak upgrade nginx services haproxy resolvers bench-dns bench-python wheel client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
 
@@ -97,14 +99,15 @@ build: ## build the fully optimized binaries in target/release (the default)
 	cargo build --release --locked $(PROGRAMS)
 	@distdbd/licenses.sh "$(RELEASE)"
 
-test: ## run the Rust tests and the shell tests, or with ONLY=PATTERN,... the Rust tests and shell files whose names contain one; PART=all runs every seed of the long random ones
+test: ## run the Rust, shell and Python tests, or with ONLY=PATTERN,... the Rust tests and the files whose names contain one; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss tc ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	$(if $(and $(ONLY),$(filter environment,$(origin ONLY))),@echo 'warning: ONLY in the environment is ignored; use make test ONLY=PATTERN' >&2)
-	$(if $(ONLY_SHELL_TESTS),,$(BUILD_COMMON))
-	$(if $(ONLY_SHELL_TESTS),$(BUILD_DEV_PROGRAMS) --bins --examples,$(BUILD_DEV) --tests)
+	$(if $(ONLY_FILES),,$(BUILD_COMMON))
+	$(if $(ONLY_FILES),$(BUILD_DEV_PROGRAMS) --bins --examples,$(BUILD_DEV) --tests)
+	$(if $(TEST_PATTERNS),,$(if $(PYTHON_TESTS),$(WRAPPED) $(PYTHON_PACKAGE)/make.sh unpack dev))
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" $(if $(PART),TEST_PART=$(PART)) \
-	    tests/run.sh '$(subst ','\'',$(TEST_PATTERNS))' $$((($(JOBS) + 1) / 2)) '$(BATS)' $(SHELL_TESTS)
+	    tests/run.sh '$(subst ','\'',$(TEST_PATTERNS))' $$((($(JOBS) + 1) / 2)) '$(BATS)' $(SHELL_TESTS) $(PYTHON_TESTS)
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
 cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; LAB=broadcast|causal|raft; ETCD=1 adds gateways
@@ -122,6 +125,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	$(BUILD_DOCS)
 	cargo deny check licenses bans sources
 	cargo deny --manifest-path tests/fuzz/Cargo.toml check licenses bans sources
+	$(PYTHON_PACKAGE)/make.sh lint
 	@.ci/advisories
 	@if command -v shellcheck >/dev/null; then \
 	    shellcheck --external-sources $(SCRIPTS); \
@@ -360,6 +364,9 @@ bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues a
 	$(if $(findstring puts,$(or $(ONLY),puts)),cargo build --release --locked $(PROGRAMS) --example put_load)
 	@PUT_LOAD=$(RELEASE)/examples/put_load DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
 
+bench-python: $(if $(DISTDB_BIN),,build) ## measure the Python package, compared with aetcd on the etcd in PATH; 2 minutes; ONLY=get,lock
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/python.sh $(ONLY)
+
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/queue.sh
@@ -388,6 +395,10 @@ measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restart
 
 dist: ## write archives, Debian packages and images for amd64 and arm64, or one ARCH, and SHA256SUMS to target/dist; STATIC_BIN=DIR DYNAMIC_BIN=DIR
 	@distdbd/dist/all.sh "$(BUILT)" "$(ARCH)"
+
+wheel: ## write the wheel of the Python package, for this machine's architecture, to target/wheels
+	@.ci/tools cargo cc
+	$(PYTHON_PACKAGE)/make.sh wheel
 
 deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb, or pack the programs in DYNAMIC_BIN=DIR
 	@.ci/tools dpkg-shlibdeps

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes two files about the crates that the programs contain:
-#   distdbd/licenses.sh FOLDER [TRIPLE]    TRIPLE is Rust's target, by default this machine
+# Writes two files about the crates that the programs, or the package of MANIFEST, contain:
+#   distdbd/licenses.sh FOLDER [TRIPLE [MANIFEST]]    TRIPLE is Rust's target, by default this machine
 # crates.txt has their names, versions and licences. licenses.txt has their licence texts and
 # notices, from the crates' own files; a text that several crates share appears once.
 set -euo pipefail
@@ -10,16 +10,20 @@ mkdir -p "$1"
 folder=$(realpath "$1")
 triple=${2:-$(rustc --print host-tuple)}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+manifest=(--manifest-path "${3:-Cargo.toml}")
+packages=(-p distdbd -p distdbctl -p distdb-etcd -p distdb-dns)
+contents='distdbd, distdbctl, distdb-etcd and distdb-dns'
+[ -z "${3:-}" ] || packages=() contents='this package'
 
 # Those of the workspace have a path in parentheses.
 crates() {
-    cargo tree --locked -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns --edges normal,no-proc-macro \
+    cargo tree --locked "${manifest[@]}" "${packages[@]}" --edges normal,no-proc-macro \
         --target "$triple" --prefix none --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
 }
 
 # Lines of "NAME vVERSION", a tab, and the directory of its source. Building must not need jq.
 directories() {
-    cargo metadata --locked --format-version 1 --filter-platform "$triple" |
+    cargo metadata --locked "${manifest[@]}" --format-version 1 --filter-platform "$triple" |
         grep -oE '\{"name":"[^"]+","version":"[^"]+"|"manifest_path":"[^"]+"' | paste - - |
         awk -F '"' '{ sub(/\/Cargo.toml$/, "", $12); print $4 " v" $8 "\t" $12 }'
 }
@@ -50,7 +54,7 @@ done <<<"$listed"
 
 rule=$(printf '=%.0s' {1..78})
 {
-    echo 'The licences and notices of the crates in distdbd, distdbctl, distdb-etcd and distdb-dns.'
+    echo "The licences and notices of the crates in $contents."
     for text in "${texts[@]}"; do
         printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
         cat "${text#* }"

@@ -2,6 +2,7 @@
 # Runs the tests for `make test`, which has built them and the programs:
 #   tests/run.sh PATTERNS JOBS BATS FILE...
 # It runs JOBS integration tests at a time, while the command BATS runs the files of shell tests.
+# The files that end in .py are tests of the Python package.
 # Unless PATTERNS is empty, it runs only the Rust tests and files whose names contain one of its words.
 set -euo pipefail
 
@@ -10,7 +11,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 read -ra patterns <<<"$1"
 jobs=$2
 read -ra bats <<<"$3"
-files=("${@:4}")
+files=() python_files=()
+for file in "${@:4}"; do
+    if [[ $file == *.py ]]; then python_files+=("python/${file##*/}"); else files+=("$file"); fi
+done
 
 # These have time limits, so they run alone.
 TIMED=(the_worst_clients_ _judged_in_time)
@@ -46,9 +50,17 @@ cargo_test() {
     wait $! || status=$?
 }
 
+# Takes names such as python/test_locks.py.
+python_tests() {
+    [ $# != 0 ] || return 0
+    env --default-signal=INT,QUIT common/client/python/make.sh test "${@/#python/tests}" &
+    wait $! || status=$?
+}
+
 short_tests() {
     cargo_test --tests --config "$WITHOUT_LONG"
     cargo_test --doc
+    python_tests "${python_files[@]}"
     return $status
 }
 
@@ -90,28 +102,29 @@ containing() {
     grep -F "${@/#/--regexp=}" || true
 }
 
-# Sets rust_tests, doc_tests and shell_files to the names that match, one to a line. A misspelt
-# pattern must not pass for a success, so each one has to match something.
+# Sets rust_tests, doc_tests, shell_files and python_names to the names that match, one to a line. A
+# misspelt pattern must not pass for a success, so each one has to match something.
 select_tests() {
     local pattern
     # A shell completes the name of a file with its directory.
     patterns=("${patterns[@]##*tests/bats/}")
     shell_files=$(printf '%s\n' "${files[@]##*/}" | containing "${patterns[@]}")
+    python_names=$(printf '%s\n' "${python_files[@]}" | containing "${patterns[@]}")
     rust_tests='' doc_tests=''
-    if [[ $(printf '%s\n' "${patterns[@]}" | grep -cv '\.bats$') != 0 ]]; then
+    if [[ $(printf '%s\n' "${patterns[@]}" | grep -cvE '\.(bats|py)$') != 0 ]]; then
         rust_tests=$(list_rust_tests --tests | containing "${patterns[@]}")
         doc_tests=$(list_rust_tests --doc | containing "${patterns[@]}")
     fi
     for pattern in "${patterns[@]}"; do
-        [[ -z $pattern || "$rust_tests $doc_tests $shell_files" != *"$pattern"* ]] || continue
+        [[ -z $pattern || "$rust_tests $doc_tests $shell_files $python_names" != *"$pattern"* ]] || continue
         echo "ONLY: no name of a Rust test or of a file in tests/bats contains '$pattern';" \
-            'a pattern is plain text, such as raft::tests or lock.bats' >&2
+            'a pattern is plain text, such as raft::tests, lock.bats or python/test_locks.py' >&2
         exit 64
     done
 }
 
 run_selected() {
-    local rust_tests doc_tests shell_files timed selected
+    local rust_tests doc_tests shell_files python_names timed selected
     select_tests
     mapfile -t timed < <(containing "${TIMED[@]}" <<<"$rust_tests")
     mapfile -t selected < <(printf %s "$shell_files")
@@ -121,6 +134,8 @@ run_selected() {
     [ ${#timed[@]} = 0 ] || "${TEST[@]}" --test all --benches -- --exact "${timed[@]}" || status=$?
     [ -z "$doc_tests" ] || "${TEST[@]}" --doc -- -- "${patterns[@]}" || status=$?
     [ -z "$shell_files" ] || "${bats[@]}" "${selected[@]/#/tests/bats/}" || status=$?
+    mapfile -t selected < <(printf %s "$python_names")
+    python_tests "${selected[@]}"
     echo "Only the tests that match ONLY='${patterns[*]}' have run, and the exit code is $status."
 }
 

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs the PyPI packages of a requirements file into the user's cache, unless they are there,
-# and prints the directory of their programs. It needs no root.
-#   tests/services/install.sh tests/services/requirements.txt
+# Installs the PyPI packages of a requirements file below FOLDER, or else into the user's cache,
+# unless they are there, and prints the directory of their programs. It needs no root.
+#   tests/services/install.sh tests/services/requirements.txt [FOLDER]
 set -euo pipefail
 
-requirements=${1:?usage: install.sh REQUIREMENTS}
+requirements=${1:?usage: install.sh REQUIREMENTS [FOLDER]}
 # Several clones share the cache. Other versions of Python or of a package get another directory.
 versions=$({ python3 --version && cat "$requirements"; } | sha256sum | cut -c 1-16)
-prefix=${XDG_CACHE_HOME:-$HOME/.cache}/distdb/services/$versions
+prefix=${2:-${XDG_CACHE_HOME:-$HOME/.cache}/distdb/services}/$versions
 
 mkdir -p "${prefix%/*}"
 exec {lock}>"$prefix.lock"
