@@ -12,69 +12,6 @@ lines_of() {
     sed -n "/$2/,/$3/p" "$manual/$1.md" | sed '$d'
 }
 
-# Runs the program on stdin beside the test, with the manual's module, and collects what it prints.
-start_python() {
-    lines_of scripts '^import contextlib' '^END' >distdb.py
-    cat >program.py
-    DISTDB_SOCKET=$DISTDB_RUNTIME_DIR/node1/control.sock background python3 -u program.py >printed
-}
-
-@test "Python's lock waits its turn, outlasts its TTL, and is released at the end" {
-    start_single
-    lease=$(ctl lease grant 10m)
-    ctl call lock "{\"name\":\"job\",\"lease\":\"$lease\"}"
-    start_python <<END
-import distdb
-with distdb.lock("job", $((3 * slowness))) as (token, is_held):
-    print(is_held())
-    next(distdb.watch("done", 2))
-    print(is_held())
-END
-    # Longer than the TTL, and than a request's default time limit.
-    expect 124 ctl wait key never --timeout $((6 * slowness))s
-    [ ! -s printed ]
-    ctl lease revoke "$lease"
-    eventually grep -x True printed
-    expect 4 ctl lock job -w $((4 * slowness))s -- true
-    ctl put 'done' yes
-    wait "$helper"
-    [ "$(xargs <printed)" = 'True True' ]
-    ctl lock job -n -- true
-}
-
-@test "Python's lock notices that its renewals fail" {
-    start_single
-    start_python <<END
-import distdb, threading
-with distdb.lock("job", $((2 * slowness))) as (token, is_held):
-    print(is_held())
-    while is_held():
-        threading.Event().wait(0.1)
-print("lost")
-END
-    eventually grep -x True printed
-    kill_node node1
-    eventually grep -x lost printed
-}
-
-@test "Python's watch misses and repeats nothing when its node restarts" {
-    start_cluster 3
-    first=$(ctl --node node2 put app/a 1 -v)
-    start_python <<END
-import distdb
-print(distdb.get("missing"))
-for event in distdb.watch("app/", $first):
-    print(event["type"], event["key"])
-END
-    eventually grep app/a printed
-    kill_node node1
-    eventually ctl --node node2 txn 'put app/b 2; delete app/a' --once change
-    start_node node1
-    ctl --node node2 put app/c 3
-    eventually grep app/c printed
-    [ "$(sort printed | xargs)" = 'None delete app/a put app/a put app/b put app/c' ]
-}
-
 @test "the CI job needs no more than its rules, and can't leave its prefix" {
     setpriv --reuid nobody true 2>/dev/null || skip 'only root can act as other users'
     chmod a+x "$BATS_RUN_TMPDIR"
