@@ -269,7 +269,8 @@ async fn poll_only<F: Future + Send>(mut polls: usize, future: F) -> Option<F::O
         polls -= 1;
         match future.as_mut().poll(context) {
             Poll::Pending if polls == 0 => Poll::Ready(None),
-            poll => poll.map(Some),
+            Poll::Pending => Poll::Pending,
+            Poll::Ready(output) => Poll::Ready(Some(output)),
         }
     })
     .await

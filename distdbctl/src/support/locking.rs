@@ -175,7 +175,7 @@ fn wait_for_lock(
                 location = Some(pending.location()?);
             }
             Some(Event::Lapsed) => {
-                output.note("the lease ended while waiting; rejoining the queue")
+                output.note("the lease ended while waiting; rejoining the queue");
             }
             Some(Event::Held(token)) => {
                 return Ok(Some(token.zip(location).expect("a lock was claimed under a lease")));
