@@ -129,7 +129,7 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbctl/src/cli", "crate::cli::");
     assert_no_circle("../distdbctl/src/support", "crate::support::");
     assert_no_circle("../distdbctl/src/formats", "crate::formats::");
-    assert_no_circle("../distdbctl/src/tools/check", "crate::tools::check::");
+    assert_no_circle("../distdbctl/src/cmd/check", "crate::cmd::check::");
     assert_no_circle("../distdbctl/src/term", "crate::term::");
 }
 

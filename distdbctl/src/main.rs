@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! cli: the table of commands, the parser and the dispatch; help, completion and batches
-//! cmd, tools: the commands, each with its flags; `bench`, `check`, `top` and `trace`
+//! cmd: the commands, each with its flags
 //! jinja: the template engine of `render --jinja`, and the only user of MiniJinja's `machinery`
 //! support: what commands share: flags, single and pipelined requests, watches, locks
 //! formats: .env, JSON, TOML, YAML, exports and shell quoting
@@ -26,7 +26,6 @@ mod jinja;
 mod process;
 mod support;
 mod term;
-mod tools;
 
 use std::io::{IsTerminal, stderr, stdout};
 use std::process::ExitCode;

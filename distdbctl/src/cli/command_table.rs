@@ -9,6 +9,8 @@ use clap::{Args as ClapArgs, Subcommand};
 use distdb_protocol::ops::metrics::Metrics;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::bench::flags::BenchArgs;
+use crate::cmd::check::flags::CheckCommand;
 use crate::cmd::cluster::access::{self, AccessCommand};
 use crate::cmd::cluster::backup::flags::BackupArgs;
 use crate::cmd::cluster::debug_bundle::DebugCommand;
@@ -52,13 +54,11 @@ use crate::cmd::jobs::queue::flags::QueueCommand;
 use crate::cmd::jobs::register::RegisterArgs;
 use crate::cmd::jobs::render::RenderArgs;
 use crate::cmd::jobs::rollout::RolloutArgs;
+use crate::cmd::top::TopArgs;
+use crate::cmd::trace::TraceArgs;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
-use crate::tools::bench::flags::BenchArgs;
-use crate::tools::check::flags::CheckCommand;
-use crate::tools::top::TopArgs;
-use crate::tools::trace::TraceArgs;
 
 /// What to do.
 #[derive(Debug, Subcommand)]

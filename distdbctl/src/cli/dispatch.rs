@@ -14,11 +14,11 @@ use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render, rollout};
+use crate::cmd::{bench, check, top, trace};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
-use crate::tools::{bench, check, top, trace};
 
 /// Whether the command typically runs unattended, like `lock` or `backup --follow`. Such a command
 /// must keep working if stderr is blocked, so its messages are queued or dropped. Other commands

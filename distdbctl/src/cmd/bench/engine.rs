@@ -11,11 +11,11 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
+use crate::cmd::bench::stats::BenchStats;
+use crate::cmd::bench::workload::BenchWorkload;
 use crate::term::client::connection::NodeConnection;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::tools::bench::stats::BenchStats;
-use crate::tools::bench::workload::BenchWorkload;
 
 /// The most epoll events that one wait returns.
 const EVENTS_MAX: usize = 256;

@@ -20,17 +20,17 @@ use distdb_protocol::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
+use crate::cmd::bench::engine::{BenchEngine, BenchLimits};
+use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
+use crate::cmd::bench::report::BenchReport;
+use crate::cmd::bench::stats::BenchStats;
+use crate::cmd::bench::workload::BenchWorkload;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, sockets};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
-use crate::tools::bench::engine::{BenchEngine, BenchLimits};
-use crate::tools::bench::flags::{BenchArgs, BenchOperation};
-use crate::tools::bench::report::BenchReport;
-use crate::tools::bench::stats::BenchStats;
-use crate::tools::bench::workload::BenchWorkload;
 
 /// The minimum number of clients for the unmeasured phases of a benchmark: writing the keys
 /// beforehand, and deleting them afterwards. It keeps these phases fast even with `--clients 1`.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::tools::bench::flags::{BenchArgs, BenchOperation};
-use crate::tools::bench::stats::BenchStats;
+use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
+use crate::cmd::bench::stats::BenchStats;
 
 /// The results of a benchmark, as they are printed in JSON. Latencies are in microseconds.
 #[derive(Debug, Serialize)]

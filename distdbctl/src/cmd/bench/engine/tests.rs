@@ -4,8 +4,8 @@ use std::path::Path;
 use std::thread;
 
 use super::*;
+use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
 use crate::term::flags::FreshnessFlags;
-use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
 /// Starts a fake node that replies to `answers` requests with `answer`, and then disappears.
 fn start_fake_node(path: &Path, answers: usize, answer: &'static str) {

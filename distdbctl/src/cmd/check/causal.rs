@@ -18,12 +18,12 @@ use distdb_protocol::ops::keys::{self, Read, Selection};
 use distdb_protocol::ops::reply::{self, Delete, Get};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::check::converge::{self, NodeKeyValues};
+use crate::cmd::check::diagram::{HistoryDiagramOperation, ms};
+use crate::cmd::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::cmd::check::report::{CheckFindings, ConsistencyViolation, Verdict};
+use crate::cmd::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 use crate::term::error::CliError;
-use crate::tools::check::converge::{self, NodeKeyValues};
-use crate::tools::check::diagram::{HistoryDiagramOperation, ms};
-use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
-use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
-use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
 /// The mix of operations in the causal check, in percent: plain reads (`GETS`), and reads followed
 /// by a put of the same key (`PUTS`). The rest are reads followed by a delete.

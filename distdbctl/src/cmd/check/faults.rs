@@ -12,9 +12,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::random_range;
 
+use crate::cmd::check::flags::InjectedFaultKind;
+use crate::cmd::check::nodes::{CheckedNode, NodeClients};
 use crate::term::error::CliError;
-use crate::tools::check::flags::InjectedFaultKind;
-use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
 /// The range of a fault's random duration, in milliseconds. Short faults end before any node
 /// notices, and long ones outlast an election.

@@ -7,7 +7,7 @@ use distdb_protocol::ops::keys::{Put, Range, Selection};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::value::Value;
 
-use crate::tools::bench::flags::{BenchArgs, BenchOperation};
+use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
 
 /// The most keys that one request of `--op list` reads.
 const LIST_ITEMS: u64 = 100;

@@ -21,13 +21,13 @@ use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::reply::{self, Get};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::check::nodes::CheckRequestOutcome;
+use crate::cmd::check::report::{CheckFindings, Verdict};
+use crate::cmd::check::run::{self, CheckClientResults, CheckRun};
+use crate::cmd::check::writer::{self, RecordedWrite};
 use crate::process::waiting;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::tools::check::nodes::CheckRequestOutcome;
-use crate::tools::check::report::{CheckFindings, Verdict};
-use crate::tools::check::run::{self, CheckClientResults, CheckRun};
-use crate::tools::check::writer::{self, RecordedWrite};
 
 /// How often an idle watch reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use distdb_protocol::time::millis;
 use serde::Serialize;
 
+use crate::cmd::check::diagram::{self, HistoryDiagramOperation};
+use crate::cmd::check::faults::InjectedFaults;
+use crate::cmd::check::run::{CheckRun, OutcomeCounts};
 use crate::term::answer::{PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
-use crate::tools::check::diagram::{self, HistoryDiagramOperation};
-use crate::tools::check::faults::InjectedFaults;
-use crate::tools::check::run::{CheckRun, OutcomeCounts};
 
 /// The verdict of a check, with the counts and durations of its run.
 #[derive(Debug)]

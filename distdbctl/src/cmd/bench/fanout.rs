@@ -21,11 +21,11 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
+use crate::cmd::bench::flags::BenchArgs;
 use crate::term::client::connection::NodeConnection;
 use crate::term::client::decode;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::tools::bench::flags::BenchArgs;
 
 /// The size of the read buffer, which usually holds many events.
 const READ_BYTES: usize = 256 * 1024;

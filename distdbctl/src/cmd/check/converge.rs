@@ -10,10 +10,10 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;
 use serde_json::Value;
 
-use crate::tools::check::nodes::NodeClients;
-use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
-use crate::tools::check::run::{CheckClientResults, CheckRun};
-use crate::tools::check::writer::{self, RecordedWrite};
+use crate::cmd::check::nodes::NodeClients;
+use crate::cmd::check::report::{CheckFindings, ConsistencyViolation, Verdict};
+use crate::cmd::check::run::{CheckClientResults, CheckRun};
+use crate::cmd::check::writer::{self, RecordedWrite};
 
 /// How often the nodes' keys are compared while waiting for them to converge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

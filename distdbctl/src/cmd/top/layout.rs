@@ -9,9 +9,9 @@ use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState, Stat
 use serde::Serialize;
 use textwrap::core::display_width;
 
+use crate::cmd::top::{ClusterSample, TopNodeReport};
+use crate::cmd::trace::event::{NodeNames, TraceEvent};
 use crate::term::answer::or_dash;
-use crate::tools::top::{ClusterSample, TopNodeReport};
-use crate::tools::trace::event::{NodeNames, TraceEvent};
 
 /// The column headings of the member table in `top`. `WIDTHS` has the width of each column from
 /// `WRITES/S` on.

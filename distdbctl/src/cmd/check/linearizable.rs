@@ -16,12 +16,12 @@ use distdb_store::check::revisions;
 use distdb_store::history::{Action, Answer, History, Observed, Outcome};
 use serde::de::DeserializeOwned;
 
+use crate::cmd::check::diagram::HistoryDiagramOperation;
+use crate::cmd::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::cmd::check::report::{CheckFindings, ConsistencyViolation, Verdict};
+use crate::cmd::check::run::{self, CheckRun, OutcomeCounts, below};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
-use crate::tools::check::diagram::HistoryDiagramOperation;
-use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
-use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
-use crate::tools::check::run::{self, CheckRun, OutcomeCounts, below};
 
 /// The percentages of puts, gets and compare-and-swaps among the operations. The rest are deletes.
 const PUTS: usize = 30;

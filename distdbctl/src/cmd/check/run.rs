@@ -19,14 +19,14 @@ use distdb_protocol::value::Value;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
+use crate::cmd::check::faults::{self, InjectedFaults};
+use crate::cmd::check::flags::{CheckLoadArgs, InjectedFaultKind};
+use crate::cmd::check::nodes::{CheckedNode, NodeClients};
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
-use crate::tools::check::faults::{self, InjectedFaults};
-use crate::tools::check::flags::{CheckLoadArgs, InjectedFaultKind};
-use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
 /// The default of `--operations`.
 const OPERATIONS_DEFAULT: u64 = 10_000;

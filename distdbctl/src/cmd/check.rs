@@ -25,14 +25,14 @@ mod run;
 mod watch;
 mod writer;
 
+use crate::cmd::check::flags::CheckCommand;
+use crate::cmd::check::report::CheckReport;
+use crate::cmd::check::run::CheckRun;
 use crate::process::signals;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
-use crate::tools::check::flags::CheckCommand;
-use crate::tools::check::report::CheckReport;
-use crate::tools::check::run::CheckRun;
 
 pub(crate) fn check(
     globals: &GlobalFlags,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use distdb_protocol::key::Key;
 
 use super::{DeliveredWatchEvents, DeliveredWatchLine};
-use crate::tools::check::report::ConsistencyViolation;
-use crate::tools::check::writer::RecordedWrite;
+use crate::cmd::check::report::ConsistencyViolation;
+use crate::cmd::check::writer::RecordedWrite;
 
 /// The writes that the clients of the watch check have sent. Every watch must deliver the
 /// acknowledged writes, and may deliver the writes whose outcome is unknown.

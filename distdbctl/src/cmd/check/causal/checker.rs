@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use distdb_protocol::key::Key;
 
 use super::{CausalHistoryEvent, CausalSessionOperation};
-use crate::tools::check::converge::{self, NodeKeyValues};
-use crate::tools::check::report::ConsistencyViolation;
+use crate::cmd::check::converge::{self, NodeKeyValues};
+use crate::cmd::check::report::ConsistencyViolation;
 
 /// The events that happened before some point, as a vector clock. The value `n` at index `i` stands
 /// for the first `n` events of client `i`.

@@ -6,8 +6,8 @@ use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::reply::{self, Delete};
 use distdb_protocol::ops::request::Request;
 
-use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
-use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
+use crate::cmd::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::cmd::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
 /// The percentage of a test client's writes that are puts. The rest are deletes.
 const PUTS: usize = 85;
