@@ -130,7 +130,10 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbctl/src/support", "crate::support::");
     assert_no_circle("../distdbctl/src/formats", "crate::formats::");
     assert_no_circle("../distdbctl/src/cmd/check", "crate::cmd::check::");
-    assert_no_circle("../distdbctl/src/term", "crate::term::");
+    for folder in ["connect", "files", "flags", "output"] {
+        let parent = format!("crate::{folder}::");
+        assert_no_circle_among(0, &format!("../distdbctl/src/{folder}"), &parent);
+    }
 }
 
 #[test]

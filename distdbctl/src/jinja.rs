@@ -37,6 +37,7 @@ use distdb_protocol::ops::keys::Selection;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
+use crate::error::CliError;
 use crate::jinja::compiler::header::SplitTemplate;
 use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
 use crate::jinja::compiler::program::CompiledTemplate;
@@ -44,9 +45,8 @@ use crate::jinja::compiler::{header, name_check};
 use crate::jinja::filters::maps;
 use crate::jinja::memory::MemoryLimit;
 use crate::jinja::render_error::RenderError;
+use crate::output::CliOutputStreams;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 /// The most steps that one evaluation of a Jinja template may take, which bounds its time. A
 /// step is one instruction, or 64 bytes of created data.

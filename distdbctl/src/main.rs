@@ -9,9 +9,13 @@
 //! cmd: the commands, each with its flags
 //! jinja: the template engine of `render --jinja`, and the only user of MiniJinja's `machinery`
 //! support: what commands share: flags, single and pipelined requests, watches, locks
+//! connect: the client that the flags configure: sockets, ssh, sessions and fences
 //! formats: .env, JSON, TOML, YAML, exports and shell quoting
 //! process: runs and supervises users' commands
-//! term: output, errors, exit codes and the manual; the client that the flags configure
+//! files: atomic writes, state files and inherited descriptors
+//! output: stdout and stderr, tables and the manual
+//! flags: the global flags, and the parsers of arguments
+//! error, helper_processes: failures and exit codes; the children that are not the user's
 //! ```
 //!
 //! A new command gets a file in one of the four groups of [`cmd`], and a variant in
@@ -21,11 +25,16 @@
 
 mod cli;
 mod cmd;
+mod connect;
+mod error;
+mod files;
+mod flags;
 mod formats;
+mod helper_processes;
 mod jinja;
+mod output;
 mod process;
 mod support;
-mod term;
 
 use std::io::{IsTerminal, stderr, stdout};
 use std::process::ExitCode;
@@ -33,11 +42,11 @@ use std::process::ExitCode;
 use crate::cli::args::redaction;
 use crate::cli::usage_warnings::UsageWarnings;
 use crate::cli::{args, dispatch, help};
+use crate::connect::interrupt;
+use crate::error::{CliErrorCode, LocalErrorCode};
 use crate::formats::excerpt;
+use crate::output::CliOutputStreams;
 use crate::process::{helper, signals};
-use crate::term::error::{CliErrorCode, LocalErrorCode};
-use crate::term::interrupt;
-use crate::term::output::CliOutputStreams;
 
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
@@ -58,7 +67,7 @@ fn main() -> ExitCode {
         Err(refusal) => return refusal.print(&words).into(),
     };
     if dispatch::is_service(&args) {
-        term::output::never_block();
+        output::never_block();
     }
     let logins = args.globals.logins.clone();
     let mut output = CliOutputStreams::new(&args.globals);

@@ -17,11 +17,11 @@ use crate::cmd::data::conflicts::{ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::put::PutArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output;
 use crate::support::flags::{PutConditionFlags, ValueSourceArgs};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output;
 
 /// The command-line client of distdb, a replicated key-value store
 #[derive(Debug, Parser)]

@@ -11,13 +11,13 @@ use serde::de::IgnoredAny;
 use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::support::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
 use crate::support::undo_warning::{self, BulkDeletion};
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) fn batch(
     globals: &GlobalFlags,

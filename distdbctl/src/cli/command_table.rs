@@ -56,9 +56,9 @@ use crate::cmd::jobs::render::RenderArgs;
 use crate::cmd::jobs::rollout::RolloutArgs;
 use crate::cmd::top::TopArgs;
 use crate::cmd::trace::TraceArgs;
+use crate::error::CliError;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::error::CliError;
 
 /// What to do.
 #[derive(Debug, Subcommand)]

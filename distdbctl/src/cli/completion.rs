@@ -14,13 +14,13 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::args::CliArgs;
 use crate::cli::help::pages;
-use crate::term::client::{CliNodeClient, Deadline, decode, sockets};
-use crate::term::error::CliError;
-use crate::term::escape;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::manual::ManualPage;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, Deadline, decode, sockets};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
+use crate::output::escape;
+use crate::output::manual::ManualPage;
 
 /// The time limit for looking up completions, while the user waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);

@@ -15,10 +15,10 @@ use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render, rollout};
 use crate::cmd::{bench, check, top, trace};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::CliNodeClient;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::output::CliOutputStreams;
 
 /// Whether the command typically runs unattended, like `lock` or `backup --follow`. Such a command
 /// must keep working if stderr is blocked, so its messages are queued or dropped. Other commands

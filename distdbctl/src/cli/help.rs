@@ -9,11 +9,11 @@ use distdb_protocol::ops::PROTOCOL;
 use serde::Serialize;
 
 use crate::cli::command_table::HelpArgs;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::manual::render;
-use crate::term::output::{self, CliOutputStreams};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::output::answer::{CommandOutput, TextOutput};
+use crate::output::manual::render;
+use crate::output::{self, CliOutputStreams};
 
 /// What `help changelog` prints. Upgrading begins with reading the changelog, so the program
 /// carries a copy: `cargo install` and the container image install no changelog file.

@@ -20,11 +20,11 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::{CliArgs, redaction};
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 
 /// The timeout for the extra request that asks a local node whether a usage warning applies.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);

@@ -25,12 +25,12 @@ use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
 use crate::cmd::bench::report::BenchReport;
 use crate::cmd::bench::stats::BenchStats;
 use crate::cmd::bench::workload::BenchWorkload;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{CliNodeClient, sockets};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, sockets};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 
 /// The minimum number of clients for the unmeasured phases of a benchmark: writing the keys
 /// beforehand, and deleting them afterwards. It keeps these phases fast even with `--clients 1`.

@@ -28,11 +28,11 @@ mod writer;
 use crate::cmd::check::flags::CheckCommand;
 use crate::cmd::check::report::CheckReport;
 use crate::cmd::check::run::CheckRun;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::process::signals;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) fn check(
     globals: &GlobalFlags,

@@ -22,16 +22,16 @@ use nix::sys::termios::{
 };
 use serde::Deserialize;
 
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments::duration;
+use crate::output::answer::{CommandOutput, TextOutput};
+use crate::output::escape::visible;
+use crate::output::{self, CliOutputStreams};
 use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::process::waiting;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments::duration;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
-use crate::term::escape::visible;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::{self, CliOutputStreams};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TopArgs {

@@ -16,13 +16,13 @@ use distdb_protocol::ops::trace;
 use event::{NodeNames, TraceEvent};
 use serde_json::Value;
 
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments::duration;
-use crate::term::client::{self, sockets};
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{self, sockets};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::flags::GlobalFlags;
+use crate::flags::arguments::duration;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TraceArgs {

@@ -12,11 +12,11 @@ use std::path::Path;
 
 use distdb_input::text;
 
+use crate::error::CliError;
 use crate::formats::dotenv::value::DotenvValue;
 use crate::formats::dotenv::variables::DotenvVariables;
 use crate::formats::entries::{ImportDocument, ImportEntries, NAMES_MAX, encrypted, wrong};
 use crate::formats::import_warnings::shown;
-use crate::term::error::CliError;
 
 /// An error in a value: what is wrong, and a hint about what to type instead.
 type DotenvError = (&'static str, &'static str);

@@ -7,8 +7,8 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::value::Value;
 
+use crate::error::CliError;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
-use crate::term::error::CliError;
 
 /// The most names in a .env file or a JSON object. A name takes about 150 bytes of memory, however
 /// short it is.

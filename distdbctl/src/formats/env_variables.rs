@@ -8,8 +8,8 @@ use clap::Args as ClapArgs;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
+use crate::error::CliError;
 use crate::formats::excerpt;
-use crate::term::error::CliError;
 
 /// The variables that a key may set only with `--allow`, because they would let the key's writer
 /// choose what code runs. A trailing `*` matches any suffix.

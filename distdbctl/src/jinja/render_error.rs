@@ -1,6 +1,6 @@
 //! The error of rendering a template, for both template languages of `render`.
 
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// Why a template could not be rendered.
 #[derive(Debug, Clone, thiserror::Error)]

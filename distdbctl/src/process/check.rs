@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use nix::libc::{STDIN_FILENO, STDOUT_FILENO};
 
+use crate::helper_processes;
+use crate::output::StderrMessageStyle;
 use crate::process::boottime::BootClockInstant;
 use crate::process::child;
 use crate::process::helper::ChildSetup;
 use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
 use crate::process::run::RunSettings;
 use crate::process::stopping::{CommandKind, KillDeadlines};
-use crate::term::helper_processes;
-use crate::term::output::StderrMessageStyle;
 
 /// A health check in progress. It runs as the child of a helper process, the guard, which kills the
 /// check and its descendants at the timeout. The guard also kills them once its stdin is closed, so

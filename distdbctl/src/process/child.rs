@@ -12,15 +12,15 @@ use std::{env, thread};
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::direct::DirectCommand;
 use crate::process::helper::{ChildSetup, dry_run, not_run};
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::CommandKind;
 use crate::process::time_limit::CommandTimeLimit;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Warns if systemd expects `sd_notify` messages from this service, because they don't work for a
 /// command that runs under distdbctl. By default, systemd accepts them only from the main process,

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::StderrMessageStyle;
 use crate::process::boottime::BootClockInstant;
 use crate::process::helper::{ChildSetup, not_run};
 use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings, UserCommand};
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::{CommandKind, KillDeadlines, notices};
 use crate::process::waiting;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::StderrMessageStyle;
 
 /// One execution of a user's command as a child of this process, with no supervising process in
 /// between. While any method waits, the signals that this process receives are forwarded to the

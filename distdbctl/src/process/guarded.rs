@@ -13,6 +13,10 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::helper_processes::pid_of;
+use crate::output::StderrMessageStyle;
 use crate::process::boottime::BootClockInstant;
 use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
 use crate::process::helper::{ChildSetup, descendants, not_run};
@@ -22,10 +26,6 @@ use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines, notices};
 use crate::process::tree::ProcessTree;
 use crate::process::{terminal, waiting};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::helper_processes::pid_of;
-use crate::term::output::StderrMessageStyle;
 
 /// How long after the lease's deadline the guard (the process that supervises the command) may take
 /// to report that the command is gone. A guard that takes longer is paused or hung, and is killed.

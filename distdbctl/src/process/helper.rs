@@ -26,15 +26,15 @@ use nix::unistd::{Pid, execvp, getpid, getppid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::files::inherited::{self, CLOSING_HELPER};
+use crate::flags::GlobalFlags;
+use crate::helper_processes::pid_of;
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::SignalsBlockedByUs;
 use crate::process::terminal;
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::helper_processes::pid_of;
-use crate::term::inherited::{self, CLOSING_HELPER};
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";

@@ -10,12 +10,12 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
+use crate::helper_processes::pid_of;
+use crate::output::StderrMessageStyle;
 use crate::process::helper::ChildSetup;
 use crate::process::helper::check_guard::CheckGuardSettings;
 use crate::process::helper::guard::GuardProcessReport;
 use crate::process::{child, waiting};
-use crate::term::helper_processes::pid_of;
-use crate::term::output::StderrMessageStyle;
 
 /// A health check, and the long-lived guard process that runs it on request. Dropping this ends
 /// that process, and any check in progress.

@@ -16,6 +16,7 @@ use nix::unistd::{Pid, getpgid, getsid};
 use rustix::process::WaitOptions;
 use serde::{Deserialize, Serialize};
 
+use crate::error::exit::CliExitCode;
 use crate::process::boottime::BootClockInstant;
 use crate::process::forward::{ForwardedSignal, SignalReach};
 use crate::process::helper::death_signal::DeathSignalSender;
@@ -27,7 +28,6 @@ use crate::process::stopping::{
     CommandKind, KillDeadlines, NeededFacts, StopNotice, StopPolicy, StopStep, UserStopRequest,
 };
 use crate::process::tree::{self, ProcessNames, ProcessTree};
-use crate::term::exit::CliExitCode;
 
 /// While a job's leftovers work, the end of each wakes this process. After a listing, it rests this
 /// many times as long as the listing took, so that it leaves the CPU to the job.

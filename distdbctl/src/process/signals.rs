@@ -13,10 +13,10 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::getsid;
 use serde::{Deserialize, Serialize};
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
 use crate::process::signal_number::SignalNumber;
 use crate::process::terminal;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
 
 /// The signals that [`UnixSignalReader`] always catches, in addition to those that terminate
 /// distdbctl, such as SIGTERM.

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
 use crate::process::direct::DirectCommand;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 /// How long a check or reload command of `render` may run before a warning is printed. Few of them
 /// take this long.

@@ -19,8 +19,8 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{Pid, getpgid, getpid, getsid};
 use rustix::process::PidfdFlags;
 
+use crate::helper_processes;
 use crate::process::stopping::recipients::{Process, Role};
-use crate::term::helper_processes;
 
 /// The programs that run a trap only after their foreground child has ended.
 const SHELLS: &[&str] = &[

@@ -8,7 +8,7 @@ use distdb_client::raw::poll_timeout;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::term::error::{CliError, LocalErrorCode};
+use crate::error::{CliError, LocalErrorCode};
 
 /// Waits until one of `fds` is readable or closed.
 pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) {

@@ -13,11 +13,11 @@ use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::arguments;
 use crate::formats::dollar_quote;
-use crate::term::arguments;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::CliOutputStreams;
+use crate::output::CliOutputStreams;
 
 // The flag `--binary`, which decides how a command parses its keys and range bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]

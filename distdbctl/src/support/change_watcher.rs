@@ -17,13 +17,13 @@ use distdb_protocol::ops::range_watch::{Progress, Progressed};
 use distdb_protocol::ops::request::{Call, Request};
 use nix::sys::signal::Signal;
 
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::connect::outage::OutageReporter;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::flags::GlobalFlags;
-use crate::term::outage::OutageReporter;
-use crate::term::output::CliOutputStreams;
 
 /// The maximum number of watched keys and prefixes. Each watch counts against the connection's
 /// limit of open requests.

@@ -18,10 +18,10 @@ use distdb_protocol::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::answer::{CommandOutput, JsonSerializable, PrintableAnswer, TextOutput};
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::output::answer::{CommandOutput, JsonSerializable, PrintableAnswer, TextOutput};
 
 #[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct IfExistsFlag {

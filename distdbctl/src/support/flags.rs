@@ -12,9 +12,9 @@ use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::ops::request::OnceId;
 
-use crate::term::arguments::duration;
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
+use crate::error::CliError;
+use crate::flags::arguments::duration;
+use crate::output::CliOutputStreams;
 
 // The flags of every command that writes a key.
 #[derive(Debug, Clone, Default, ClapArgs)]

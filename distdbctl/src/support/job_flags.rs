@@ -4,7 +4,7 @@ use clap::Args as ClapArgs;
 use distdb_protocol::client::name;
 use distdb_protocol::ops::keys::Read;
 
-use crate::term::flags::FreshnessFlags;
+use crate::flags::FreshnessFlags;
 
 // The flags for a service's first read of its keys, when the cluster may be down.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]

@@ -19,16 +19,16 @@ use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::status::Hello;
 
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::{CliError, CliErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer;
 use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::support::key_snapshot::prefetch::KeyPrefetcher;
 use crate::support::readable::{self, probe};
-use crate::term::answer;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::CliOutputStreams;
 
 /// Keys and their values, read on demand.
 ///

@@ -21,6 +21,14 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Claimed;
 use nix::sys::signal::Signal;
 
+use crate::connect::client::CliNodeClient;
+use crate::connect::client::fence::inherited_locks::{self, LockLocation};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::output::answer::{CommandOutput, TextOutput};
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
@@ -29,14 +37,6 @@ use crate::support::locking::claim::PendingLock;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::stdin_hold::HoldingStdin;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
-use crate::term::client::fence::inherited_locks::{self, LockLocation};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// A lock that this process holds, with its lease and its fencing token.
 pub(crate) struct AcquiredLock {

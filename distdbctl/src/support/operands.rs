@@ -10,9 +10,9 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
+use crate::error::{CliError, LocalErrorCode};
+use crate::flags::arguments;
 use crate::support::flags::ValueSourceArgs;
-use crate::term::arguments;
-use crate::term::error::{CliError, LocalErrorCode};
 
 // A prefix that is required, as an operand or as a flag.
 #[derive(Debug, ClapArgs)]

@@ -27,12 +27,12 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
+use crate::connect::client::CliNodeClient;
+use crate::connect::client::session::pipelined::PipelinedSession;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
-use crate::term::client::CliNodeClient;
-use crate::term::client::session::pipelined::PipelinedSession;
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSource};
 

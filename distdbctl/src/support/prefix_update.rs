@@ -24,14 +24,14 @@ use distdb_protocol::ops::transaction::{
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
+use crate::output::answer;
 use crate::support::printing::differences;
 use crate::support::rollout::halts;
 use crate::support::{binary_keys, operands};
-use crate::term::answer;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 /// How many requests for single keys are sent before their answers are read. Even with the longest
 /// keys, this many fit into a socket's buffer.

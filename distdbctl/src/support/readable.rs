@@ -7,9 +7,9 @@ use distdb_protocol::ops::keys::{Read, Selection};
 use distdb_protocol::ops::request::Request;
 use serde::de::IgnoredAny;
 
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::CliNodeClient;
+use crate::error::{CliError, CliErrorCode};
+use crate::output::CliOutputStreams;
 
 const PROBE_END: char = char::MAX;
 

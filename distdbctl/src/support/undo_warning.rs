@@ -7,8 +7,8 @@ use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::status::Status;
 use serde_json::Value;
 
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::output::CliOutputStreams;
 
 /// How long a node may take to compact its revision history, once that has outgrown its size
 /// limits.

@@ -4,9 +4,9 @@ use std::ffi::{OsStr, OsString};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::error::CliError;
 use crate::formats::excerpt::{excerpt, hides_values};
-use crate::term::error::CliError;
-use crate::term::quoting::quoted;
+use crate::output::quoting::quoted;
 
 /// The longest unknown word of lowercase letters that a usage error repeats in full. A longer one
 /// is more likely a passphrase than a mistyped flag or command.

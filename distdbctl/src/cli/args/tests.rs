@@ -7,8 +7,8 @@ use super::*;
 use crate::cmd::bench::flags::value_size;
 use crate::cmd::cluster::fault::{offset, rate};
 use crate::cmd::data::conflicts::dot;
-use crate::term::arguments::{duration, duration_or_zero, ttl};
-use crate::term::flags::OutputFormat;
+use crate::flags::OutputFormat;
+use crate::flags::arguments::{duration, duration_or_zero, ttl};
 
 fn words(line: &str) -> Vec<OsString> {
     ["distdbctl"].into_iter().chain(line.split(' ')).map(OsString::from).collect()

@@ -20,7 +20,7 @@ use std::ffi::{OsStr, OsString};
 
 use crate::cli::args::translation::command_line::{CliFlagSyntax, RewritableCommandLine};
 use crate::cli::args::{parse, usage_error};
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// The manual page that lists other tools' commands with their distdbctl equivalents.
 pub(crate) const TOPIC: &str = "etcdctl";

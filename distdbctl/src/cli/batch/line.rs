@@ -14,14 +14,14 @@ use serde_json::{Map, Value};
 use crate::cli::args::{CommandParser, redaction};
 use crate::cli::command_table::Command;
 use crate::cmd::data::call;
+use crate::connect::client::decode;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::OutputFormat;
+use crate::output::CliOutputStreams;
+use crate::output::answer::PrintableAnswer;
 use crate::support::prepared_request::{PreparedRequest, ReplyDecoder, RequestPrecheck};
 use crate::support::printing::truncation;
-use crate::term::answer::PrintableAnswer;
-use crate::term::client::decode;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::OutputFormat;
-use crate::term::output::CliOutputStreams;
 
 /// One input line of `distdbctl batch`, ready to be sent.
 pub(super) struct BatchRequest {

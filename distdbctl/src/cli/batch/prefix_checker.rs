@@ -5,9 +5,9 @@ use crate::cmd::cluster::access;
 use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
+use crate::connect::client::{CliNodeClient, clock_warning};
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::support::{operands, readable};
-use crate::term::client::{CliNodeClient, clock_warning};
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Only this many `access` lines per batch are checked for users who lose access. Each check
 /// queries the node and stalls the batch.

@@ -6,8 +6,8 @@
 use clap::{Command, CommandFactory};
 
 use crate::cli::args::{CliArgs, translation};
-use crate::term::manual::markdown::{self, MarkdownBlock};
-use crate::term::manual::{ManualPage, topic, usage};
+use crate::output::manual::markdown::{self, MarkdownBlock};
+use crate::output::manual::{ManualPage, topic, usage};
 
 macro_rules! files {
     ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
@@ -321,7 +321,7 @@ fn command_page(command: &Command, text: &str) -> ManualPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::term::manual::render;
+    use crate::output::manual::render;
 
     #[test]
     fn each_command_has_one_page_with_an_example() {

@@ -13,9 +13,9 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
 use crate::cmd::bench::stats::BenchStats;
 use crate::cmd::bench::workload::BenchWorkload;
-use crate::term::client::connection::NodeConnection;
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::flags::GlobalFlags;
+use crate::connect::client::connection::NodeConnection;
+use crate::error::{CliError, LocalErrorCode};
+use crate::flags::GlobalFlags;
 
 /// The most epoll events that one wait returns.
 const EVENTS_MAX: usize = 256;

@@ -22,10 +22,10 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::cmd::bench::flags::BenchArgs;
-use crate::term::client::connection::NodeConnection;
-use crate::term::client::decode;
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::flags::GlobalFlags;
+use crate::connect::client::connection::NodeConnection;
+use crate::connect::client::decode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::flags::GlobalFlags;
 
 /// The size of the read buffer, which usually holds many events.
 const READ_BYTES: usize = 256 * 1024;

@@ -8,8 +8,8 @@ use distdb_protocol::key::check_prefix;
 use distdb_protocol::ops::acks::Acks;
 use distdb_protocol::sizes::VALUE_BYTES_MAX;
 
-use crate::term::arguments::duration;
-use crate::term::flags::FreshnessFlags;
+use crate::flags::FreshnessFlags;
+use crate::flags::arguments::duration;
 
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct BenchArgs {

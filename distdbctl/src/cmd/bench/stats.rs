@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// The upper bound of the latency histogram: one hour. A longer latency is recorded as this.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;

@@ -144,7 +144,7 @@ mod tests {
     use distdb_protocol::ops::acks::Acks;
 
     use super::*;
-    use crate::term::flags::FreshnessFlags;
+    use crate::flags::FreshnessFlags;
 
     fn bench(op: BenchOperation, keys: u32) -> BenchArgs {
         let duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ use crate::cmd::check::diagram::{HistoryDiagramOperation, ms};
 use crate::cmd::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::cmd::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::cmd::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// The mix of operations in the causal check, in percent: plain reads (`GETS`), and reads followed
 /// by a put of the same key (`PUTS`). The rest are reads followed by a delete.

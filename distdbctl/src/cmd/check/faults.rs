@@ -14,7 +14,7 @@ use rand::random_range;
 
 use crate::cmd::check::flags::InjectedFaultKind;
 use crate::cmd::check::nodes::{CheckedNode, NodeClients};
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// The range of a fault's random duration, in milliseconds. Short faults end before any node
 /// notices, and long ones outlast an election.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 
-use crate::term::arguments::duration;
-use crate::term::flags::FreshnessFlags;
+use crate::flags::FreshnessFlags;
+use crate::flags::arguments::duration;
 
 /// The subcommands of `check`, which test the consistency guarantees of a running cluster.
 #[derive(Debug, Subcommand)]

@@ -20,8 +20,8 @@ use crate::cmd::check::diagram::HistoryDiagramOperation;
 use crate::cmd::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::cmd::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::cmd::check::run::{self, CheckRun, OutcomeCounts, below};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
 
 /// The percentages of puts, gets and compare-and-swaps among the operations. The rest are deletes.
 const PUTS: usize = 30;

@@ -13,11 +13,11 @@ use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
-use crate::term::client::connection::NodeConnection;
-use crate::term::client::{CliNodeClient, decode, sockets};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::connection::NodeConnection;
+use crate::connect::client::{CliNodeClient, decode, sockets};
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 
 /// A node of the cluster under test.
 #[derive(Debug)]

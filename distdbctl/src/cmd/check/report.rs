@@ -9,9 +9,9 @@ use serde::Serialize;
 use crate::cmd::check::diagram::{self, HistoryDiagramOperation};
 use crate::cmd::check::faults::InjectedFaults;
 use crate::cmd::check::run::{CheckRun, OutcomeCounts};
-use crate::term::answer::{PrintableAnswer, TextOutput};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::answer::{PrintableAnswer, TextOutput};
 
 /// The verdict of a check, with the counts and durations of its run.
 #[derive(Debug)]

@@ -22,11 +22,11 @@ use serde::Serialize;
 use crate::cmd::check::faults::{self, InjectedFaults};
 use crate::cmd::check::flags::{CheckLoadArgs, InjectedFaultKind};
 use crate::cmd::check::nodes::{CheckedNode, NodeClients};
+use crate::error::CliError;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::arguments;
-use crate::term::error::CliError;
-use crate::term::flags::GlobalFlags;
 
 /// The default of `--operations`.
 const OPERATIONS_DEFAULT: u64 = 10_000;

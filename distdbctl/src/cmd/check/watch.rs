@@ -25,9 +25,9 @@ use crate::cmd::check::nodes::CheckRequestOutcome;
 use crate::cmd::check::report::{CheckFindings, Verdict};
 use crate::cmd::check::run::{self, CheckClientResults, CheckRun};
 use crate::cmd::check::writer::{self, RecordedWrite};
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
 use crate::process::waiting;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
 
 /// How often an idle watch reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

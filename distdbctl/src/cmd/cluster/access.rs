@@ -9,15 +9,15 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::words;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::prefix_checks::NeighbourSearch;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::words;
-use crate::term::output::CliOutputStreams;
 
 /// The subcommands of `access`.
 #[derive(Debug, Subcommand)]

@@ -23,14 +23,15 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
+use crate::connect::client::CliNodeClient;
+use crate::connect::interrupt;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::files::atomic_file::AtomicFile;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
 use crate::support::operands;
-use crate::term::atomic_file::AtomicFile;
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
-use crate::term::{arguments, interrupt};
 
 pub(crate) fn run(
     globals: &GlobalFlags,

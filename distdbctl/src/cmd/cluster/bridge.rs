@@ -4,13 +4,13 @@ use std::io::{self, Read};
 use std::net::Shutdown;
 use std::time::Instant;
 
-use crate::term::client::connection::NodeConnection;
-use crate::term::client::connection::remote::SshBridgeGreeting;
-use crate::term::client::sockets;
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::connection::NodeConnection;
+use crate::connect::client::connection::remote::SshBridgeGreeting;
+use crate::connect::client::sockets;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 
 pub(crate) fn bridge(
     globals: &GlobalFlags,

@@ -10,12 +10,12 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Members;
 use serde_json::{Map, json};
 
-use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::client::{CliNodeClient, call_each, sockets};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, call_each, sockets};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::atomic_file::{AtomicFile, unwritable};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 
 /// The subcommands of `debug`.
 #[derive(Debug, Subcommand)]

@@ -7,16 +7,16 @@ use distdb_protocol::ops::admin::{self, Purpose};
 use distdb_protocol::ops::cluster;
 use distdb_protocol::ops::request::Request;
 
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::arguments;
+use crate::flags::words;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
+use crate::output::quoting::quoted;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::rollout::halts;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::words;
-use crate::term::output::CliOutputStreams;
-use crate::term::quoting::quoted;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExplainArgs {

@@ -21,12 +21,12 @@ use serde::de::DeserializeOwned;
 
 use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand, MemberRemoveArgs};
 use crate::cmd::cluster::status;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 /// The timeout for the extra requests with which `member` commands decide whether to print a
 /// warning. It is long enough for a leader election. After a timeout, the command runs without the

@@ -16,12 +16,12 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SecretArgs {

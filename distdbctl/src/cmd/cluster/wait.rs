@@ -10,14 +10,14 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 
 use crate::cmd::jobs::rollout;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::interrupt;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::interrupt;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WaitArgs {

@@ -10,14 +10,14 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::support::operands::RequiredPrefix;
 use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::support::{binary_keys, prefix_checks, readable};
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 /// The size limit for the file or directory that `apply` reads, all of which is held in memory. It
 /// is four times what one transaction can change.

@@ -10,14 +10,14 @@ use distdb_protocol::ops::reply::Compacted;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::arguments::duration;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::rollout::halts;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments::duration;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CompactArgs {

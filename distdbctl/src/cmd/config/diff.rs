@@ -8,16 +8,16 @@ use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::support::flags::RevisionOrTime;
 use crate::support::prefix_update::{self, PrefixSnapshot};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::differences;
 use crate::support::{binary_keys, operands, readable};
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DiffArgs {

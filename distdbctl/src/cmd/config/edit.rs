@@ -15,16 +15,17 @@ use distdb_protocol::ops::reply::{self, Item, Written};
 use distdb_protocol::ops::request::Request;
 use tempfile::TempDir;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::atomic_file::unwritable;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
+use crate::output::answer;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::support::printing::items;
 use crate::support::{operands, pipeline, prefix_update, ranges};
-use crate::term::atomic_file::unwritable;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
-use crate::term::{answer, arguments};
 
 /// How much of the key goes into the temporary file's name. A file name has at most 255 bytes, and
 /// editors add to it for their swap and backup files.

@@ -15,7 +15,14 @@ use distdb_protocol::ops::reply::{self, Item};
 use distdb_protocol::ops::request::Request;
 
 use crate::cmd::config::history::log;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
 use crate::formats::excerpt;
+use crate::output::CliOutputStreams;
+use crate::output::quoting::quoted;
 use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
 use crate::support::prefix_checks::NeighbourSearch;
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
@@ -23,13 +30,6 @@ use crate::support::printing::{differences, items};
 use crate::support::ranges;
 use crate::support::readable;
 use crate::support::rollout::halts;
-use crate::term::arguments;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
-use crate::term::quoting::quoted;
 
 const ADVICE_TIME_MAX: Duration = Duration::from_secs(1);
 

@@ -10,17 +10,17 @@ use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::arguments;
 use crate::formats::excerpt::excerpt;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::flags::WriteFlags;
 use crate::support::operands;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SetElementsArgs {

@@ -8,13 +8,13 @@ use distdb_protocol::ops::request as requests;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::connect::client::fence::FencePlan;
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
 use crate::process::waiting;
 use crate::support::printing::truncation;
-use crate::term::client::fence::FencePlan;
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CallArgs {

@@ -11,6 +11,11 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted};
 use distdb_protocol::ops::span::Span;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
@@ -19,11 +24,6 @@ use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
 use crate::support::readable;
 use crate::support::undo_warning::{self, BulkDeletion};
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 /// The flags of `delete` that select several keys, and so replace the KEY operand.
 const MULTI_KEY_FLAGS: [&str; 4] = ["prefix", "all", "start", "end"];

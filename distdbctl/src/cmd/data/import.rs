@@ -28,19 +28,19 @@ use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSp
 use crate::cmd::data::import::flags::{ImportArgs, ImportConflictPolicy, ImportFormat};
 use crate::cmd::data::import::reader::ImportDocumentReader;
 use crate::cmd::data::import::target::{ImportTarget, InFlightImportKey};
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
 use crate::formats::dotenv;
 use crate::formats::entries::ImportEntries;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{PrintableAnswer, TextOutput};
 use crate::support::operands;
 use crate::support::pipeline::{
     self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
 };
-use crate::term::answer::{PrintableAnswer, TextOutput};
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 /// The outcome of an import: how many keys were stored, skipped and refused.
 #[derive(Debug, Default, Serialize)]

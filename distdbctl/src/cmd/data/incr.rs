@@ -6,11 +6,11 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::{keys, reply};
 
+use crate::error::CliError;
+use crate::flags::arguments;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::flags::WriteFlags;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments;
-use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct IncrArgs {

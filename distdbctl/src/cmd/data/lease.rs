@@ -11,17 +11,17 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 use distdb_protocol::time::millis;
 
+use crate::connect::client::CliNodeClient;
+use crate::connect::interrupt;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::arguments::duration;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::flags::IdempotencyFlag;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments::duration;
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::interrupt;
-use crate::term::output::CliOutputStreams;
 
 /// The subcommands of `lease`, which manage leases.
 #[derive(Debug, Subcommand)]

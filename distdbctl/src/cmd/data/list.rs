@@ -10,6 +10,13 @@ use distdb_protocol::ops::scan::{Page, Sort};
 use distdb_protocol::ops::span::Span;
 use serde::Serialize;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::arguments;
+use crate::flags::{FreshnessFlags, GlobalFlags};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::AsOfFlags;
 use crate::support::operands::prefix;
@@ -17,13 +24,6 @@ use crate::support::prefix_checks;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::listed;
 use crate::support::ranges::SortBy;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::arguments;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::{FreshnessFlags, GlobalFlags};
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ListArgs {

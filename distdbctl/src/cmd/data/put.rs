@@ -10,6 +10,8 @@ use distdb_protocol::ops::{keys, reply};
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
 
+use crate::error::CliError;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::flags::{
     ConditionFlags, PutConditionFlags, ValueSourceArgs, WriteFlags, check_acks, conditions,
@@ -18,8 +20,6 @@ use crate::support::operands::{checked_value, value};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::written;
 use crate::support::ranges;
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct PutArgs {

@@ -26,16 +26,16 @@ use crate::cmd::data::watch::delivery::{WatchChangeBatch, WatchChangeConsumer};
 use crate::cmd::data::watch::flags::{WatchArgs, WatchExecGranularity};
 use crate::cmd::data::watch::initial_state::InitialWatchKeysPager;
 use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
 use crate::process::signals::ProcessTermination;
 use crate::process::waiting;
 use crate::support::binary_keys;
-use crate::term::arguments;
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) fn watch(
     globals: &GlobalFlags,

@@ -7,6 +7,11 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::stopping::CommandKind;
@@ -14,11 +19,6 @@ use crate::process::{child, signals};
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::hold;
 use crate::support::operands::value_of;
-use crate::term::arguments;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ElectArgs {

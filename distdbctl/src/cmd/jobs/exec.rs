@@ -13,7 +13,14 @@ use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments::{duration, duration_or_zero};
 use crate::formats::env_variables::EnvNamingFlags;
+use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::helper::{self, not_run};
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
@@ -21,13 +28,6 @@ use crate::process::signals::{self, UnixSignalReader};
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
 use crate::support::operands::RequiredPrefix;
 use crate::support::{binary_keys, prefix_checks};
-use crate::term::arguments::{duration, duration_or_zero};
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExecArgs {

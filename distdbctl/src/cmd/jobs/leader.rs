@@ -11,16 +11,16 @@ use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::Holder;
 use distdb_protocol::ops::request::Request;
 
+use crate::connect::client::CliNodeClient;
+use crate::connect::outage::OutageReporter;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 use crate::process::waiting;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::arguments;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::outage::OutageReporter;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LeaderArgs {

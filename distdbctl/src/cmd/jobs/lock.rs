@@ -10,15 +10,15 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::locks::Sharing;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::{hold, host_and_pid, refuse_dashes_without_command};
 use crate::support::operands::value_of;
-use crate::term::arguments;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LockArgs {

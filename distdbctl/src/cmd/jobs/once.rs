@@ -9,17 +9,17 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::once::{self, Decision, Holder, Once};
 use distdb_protocol::ops::locks::Sharing;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments::duration;
+use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::supervised_child::ChildOutcome;
 use crate::support::locking::{self, AcquiredLock};
-use crate::term::arguments::duration;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct OnceArgs {

@@ -18,13 +18,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cmd::jobs::queue::flags::QueuePushArgs;
+use crate::connect::client::CliNodeClient;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 use crate::support::operands;
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) fn queue(
     globals: &GlobalFlags,

@@ -26,6 +26,13 @@ use nix::errno::Errno;
 use crate::cmd::jobs::register::draining::ServiceDrain;
 use crate::cmd::jobs::register::entry::{ServiceEntry, ServiceEvent};
 use crate::cmd::jobs::register::health_check::ServiceHealthCheck;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::flags::arguments::{duration, duration_or_zero, ttl};
+use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::guarded::GuardedCommand;
 use crate::process::run::UserCommand;
@@ -34,13 +41,6 @@ use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::support::job_flags::{name, shell_line};
 use crate::support::operands;
-use crate::term::arguments::{duration, duration_or_zero, ttl};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RegisterArgs {

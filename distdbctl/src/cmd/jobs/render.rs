@@ -16,15 +16,15 @@ use crate::cmd::jobs::render::content::RenderContent;
 use crate::cmd::jobs::render::hooks::RenderHooks;
 use crate::cmd::jobs::render::output_file::{RenderOutputFile, RenderWriteOutcome};
 use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::flags::GlobalFlags;
 use crate::jinja::render_error::RenderError;
+use crate::output::CliOutputStreams;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::ChangeWaitOutcome;
 use crate::support::key_follower::KeyFollower;
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 pub(crate) use flags::RenderArgs;
 

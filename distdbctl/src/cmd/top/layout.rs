@@ -11,7 +11,7 @@ use textwrap::core::display_width;
 
 use crate::cmd::top::{ClusterSample, TopNodeReport};
 use crate::cmd::trace::event::{NodeNames, TraceEvent};
-use crate::term::answer::or_dash;
+use crate::output::answer::or_dash;
 
 /// The column headings of the member table in `top`. `WIDTHS` has the width of each column from
 /// `WRITES/S` on.

@@ -19,14 +19,14 @@ use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use serde::{Deserialize, Serialize};
 
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::helper_processes::pid_of;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::helper::guard::GuardProcessReport;
 use crate::process::helper::{CHECK_GUARD, ChildSetup, descendants, not_run};
 use crate::process::stopping::LEFTOVER_KILL_AFTER;
 use crate::process::waiting;
-use crate::term::exit::CliExitCode;
-use crate::term::helper_processes::pid_of;
-use crate::term::inherited;
 
 /// The settings of the guard process that runs the health checks of `register`. They are passed on
 /// its command line.

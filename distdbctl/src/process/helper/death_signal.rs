@@ -9,11 +9,12 @@ use std::process::{Child, Stdio};
 
 use nix::unistd::Pid;
 
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::helper_processes;
 use crate::process::forward::ForwardedSignal;
 use crate::process::helper::{DEATH_SIGNAL, helper_command};
 use crate::process::signal_number::SignalNumber;
-use crate::term::exit::CliExitCode;
-use crate::term::{helper_processes, inherited};
 
 /// The running helper. It sends its signal when its stdin is closed, which the death of this
 /// process does. Dropping this ends the helper without a signal to the command.

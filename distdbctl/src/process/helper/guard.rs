@@ -41,15 +41,15 @@ use nix::libc::O_NONBLOCK;
 use nix::unistd::{close, setsid};
 use serde::{Deserialize, Serialize};
 
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::output::CliOutputStreams;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::helper::{self, GUARD, take_over};
 use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings};
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::StopNotice;
 use crate::process::waiting;
-use crate::term::exit::CliExitCode;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 /// The settings of the guard process that supervises a user's command. `distdbctl` passes them on
 /// the guard's command line.

@@ -1,9 +1,9 @@
 //! The messages about a run that is slow to end, or whose processes are killed.
 
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::stopping::{
     CommandKind, KillReason, ORPHAN_WAIT_MAX, SLOW_COMMAND_AFTER, StopNotice,
 };
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Tells the user on stderr that a command is slow to stop, or that its processes were killed.
 /// `processes` lists the names and pids of the processes concerned.

@@ -7,7 +7,7 @@ use distdb_protocol::client::driver::Driver;
 use distdb_protocol::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
-use crate::term::client::{CliNodeClient, Deadline};
+use crate::connect::client::{CliNodeClient, Deadline};
 
 impl Driver for CliNodeClient {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {

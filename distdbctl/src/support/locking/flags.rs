@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 
-use crate::term::arguments::{duration_or_zero, ttl};
+use crate::flags::arguments::{duration_or_zero, ttl};
 
 // The flags that control how long to wait for a lock, and the TTL of its lease.
 #[derive(Debug, ClapArgs)]

@@ -8,8 +8,8 @@ use distdb_protocol::ops::locks::Leader;
 use distdb_protocol::ops::reply::Holder;
 use distdb_protocol::ops::request::{Call, Request};
 
-use crate::term::answer;
-use crate::term::client::{CliNodeClient, Deadline, decode};
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::output::answer;
 
 /// The time limit for looking up who holds a lock. It is short, because the result only improves a
 /// message, and this process can't renew its lease while it waits.

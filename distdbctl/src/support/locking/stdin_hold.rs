@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{SFlag, fstat, stat};
 
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// The stdin whose end releases the lock. `/dev/null`, which a script's background job and a
 /// service have, never does.

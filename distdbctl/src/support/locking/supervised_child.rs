@@ -8,6 +8,9 @@ use std::time::Duration;
 use distdb_protocol::key::Key;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::StderrMessageStyle;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::guarded::{self, GUARD_LATE, GuardedCommand, RunEnd};
 use crate::process::helper::not_run;
@@ -16,9 +19,6 @@ use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
 use crate::support::locking::held_lease::{self, HeldLease};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::StderrMessageStyle;
 
 const NOT_RENEWED: &str = "the lease could not be renewed in time";
 

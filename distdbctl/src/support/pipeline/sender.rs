@@ -8,13 +8,13 @@ use distdb_protocol::client::pipeline::{Asked, Order};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::request::Call;
 
+use crate::connect::client::CliNodeClient;
+use crate::connect::client::fence::FencePlan;
+use crate::connect::client::session::pipelined::PipelinedSession;
+use crate::error::CliError;
 use crate::support::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
 };
-use crate::term::client::CliNodeClient;
-use crate::term::client::fence::FencePlan;
-use crate::term::client::session::pipelined::PipelinedSession;
-use crate::term::error::CliError;
 
 /// An input line of a pipeline, as the thread that sends requests hands it to the thread that reads
 /// the replies.

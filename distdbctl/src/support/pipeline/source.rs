@@ -2,7 +2,7 @@
 
 use distdb_protocol::client::pipeline::Asked;
 
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// Produces the requests of a pipeline, such as the lines of a batch or the entries of an import.
 pub(crate) trait PipelineRequestSource: Send + 'static {

@@ -2,9 +2,9 @@
 
 use distdb_protocol::ops::reply::Difference;
 
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
+use crate::error::CliError;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 
 pub(crate) fn listed(items: Vec<Difference>) -> Result<CommandOutput<Difference>, CliError> {
     let lines = items.iter().map(difference).collect::<Result<_, _>>()?;

@@ -2,8 +2,8 @@
 
 use distdb_protocol::ops::reply;
 
-use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::error::CliError;
+use crate::error::CliError;
+use crate::output::answer::{self, CommandOutput, TextOutput};
 
 /// Builds the output for a successful write. Its text form is the write's revision, which is hidden
 /// unless `-v` is given.

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use distdb_protocol::ops::conflict::Sibling;
 use distdb_protocol::ops::reply;
 
-use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
-use crate::term::error::CliError;
+use crate::error::CliError;
+use crate::output::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 
 /// Returns the elements of a set without duplicates, sorted by their bytes.
 pub(crate) fn elements(siblings: &[Sibling]) -> Result<Vec<Vec<u8>>, CliError> {

@@ -5,7 +5,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, RangeDeleted};
 use distdb_protocol::ops::transaction::StepDone;
 
-use crate::term::client::decode;
+use crate::connect::client::decode;
 
 /// Returns a warning if `line`, the node's reply to `request`, has only part of a list of keys. It
 /// is for commands that print a reply unchanged, and so fetch no further pages.

@@ -10,11 +10,11 @@ use distdb_protocol::ops::keys::{Moment, Range, Read};
 use distdb_protocol::ops::reply::List;
 use distdb_protocol::ops::request::{Call, Request};
 
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::output::CliOutputStreams;
+use crate::output::quoting::quoted;
 use crate::support::rollout::records::{self, RolloutRecord, RolloutRecords};
 use crate::support::rollout::{self, ROLLOUTS, UNITS};
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::output::CliOutputStreams;
-use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 

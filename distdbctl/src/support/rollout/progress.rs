@@ -12,12 +12,12 @@ use std::time::Duration;
 use distdb_protocol::time::Time;
 use serde::Serialize;
 
+use crate::error::CliError;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord, Written};
 use crate::support::rollout::source::RolloutSource;
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
-use crate::term::error::CliError;
 
 /// How often a nearly complete rollout is polled: one that only waits for its lock to become free,
 /// or for processes to report their restart.

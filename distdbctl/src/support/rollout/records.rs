@@ -10,10 +10,10 @@ use distdb_protocol::ops::reply::Item;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::error::CliError;
+use crate::output::quoting::quoted;
+use crate::output::{answer, escape};
 use crate::support::rollout;
-use crate::term::error::CliError;
-use crate::term::quoting::quoted;
-use crate::term::{answer, escape};
 
 /// Stands in for a revision that has lost its meaning because the cluster was replaced, as by a
 /// restore. No real revision has this value.

@@ -18,7 +18,11 @@ use distdb_protocol::ops::status::Hello;
 use distdb_protocol::ops::txn::Txn;
 use serde::de::IgnoredAny;
 
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::arguments;
 use crate::formats::env_variables::EnvNamingFlags;
+use crate::output::answer;
 use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::operands;
@@ -28,9 +32,6 @@ use crate::support::rollout::records::{
 };
 use crate::support::rollout::source::{LockStatus, RolloutSource};
 use crate::support::rollout::{self, UNITS};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::{answer, arguments};
 
 /// The timeout of the test requests that check the user's permissions for a rollout. It can be
 /// short, because a node denies a forbidden request at once, even without a majority.

@@ -9,8 +9,8 @@ use crate::cli::args::translation::{
     CliTranslationError, CliTranslationResult, TOPIC, no_equivalent,
 };
 use crate::cmd::cluster::backup::flags::BACKUP_VERBS;
-use crate::term::arguments::host_of;
-use crate::term::quoting::quoted;
+use crate::flags::arguments::host_of;
+use crate::output::quoting::quoted;
 
 /// Refuses an unknown subcommand of another tool's command group, such as `endpoint` or `snapshot`.
 pub(super) fn unknown_subcommand(_: &mut RewritableCommandLine) -> CliTranslationResult {

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::cli::args::redaction::looks_secret;
 use crate::formats::excerpt::hides_values;
-use crate::term::quoting::quoted;
+use crate::output::quoting::quoted;
 
 /// Describes one command of another tool, such as etcdctl, so that its command line can be split
 /// into flags, operands and the program to run.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, no_equivalent};
-use crate::term::arguments::host_of;
+use crate::flags::arguments::host_of;
 
 /// etcdctl's flags that only tune the connection. They change no result, so they are dropped.
 const TIMES_WITHOUT_EFFECT: &[&str] =

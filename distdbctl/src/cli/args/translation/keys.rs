@@ -8,7 +8,7 @@ use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::{
     CliTranslationError, CliTranslationResult, check, no_equivalent,
 };
-use crate::term::quoting::quoted;
+use crate::output::quoting::quoted;
 
 /// The flags that select all keys in a directory, in version 2 of etcdctl.
 pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];

@@ -5,7 +5,7 @@ use std::thread;
 
 use super::*;
 use crate::cmd::bench::flags::{BenchArgs, BenchOperation};
-use crate::term::flags::FreshnessFlags;
+use crate::flags::FreshnessFlags;
 
 /// Starts a fake node that replies to `answers` requests with `answer`, and then disappears.
 fn start_fake_node(path: &Path, answers: usize, answer: &'static str) {

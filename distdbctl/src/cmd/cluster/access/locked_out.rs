@@ -14,8 +14,8 @@ use distdb_protocol::ops::status::Members;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::client::{CliNodeClient, Deadline, decode};
-use crate::term::quoting::quoted;
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::output::quoting::quoted;
 
 /// The timeout of each request that finds out which users a new access rule would lock out. It is
 /// short, so that a member that is down doesn't delay `access allow` for long.

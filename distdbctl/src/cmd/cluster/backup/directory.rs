@@ -9,8 +9,8 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_store::backup::directory::Chain;
 use distdb_store::backup::follow::Folder;
 
-use crate::term::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
-use crate::term::error::CliError;
+use crate::error::CliError;
+use crate::files::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 
 /// The directory that `backup --follow` writes to. It is locked, so that no second process writes
 /// to it.

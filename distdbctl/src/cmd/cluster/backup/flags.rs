@@ -7,9 +7,9 @@ use clap::{Args as ClapArgs, Subcommand};
 use distdb_input::{duration, path};
 use distdb_store::backup::directory::Keep;
 
+use crate::error::CliError;
+use crate::flags::FreshnessFlags;
 use crate::support::flags::RevisionOrTime;
-use crate::term::error::CliError;
-use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct BackupArgs {

@@ -21,12 +21,12 @@ use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;
 use crate::cmd::cluster::backup::pieces;
 use crate::cmd::cluster::backup::report;
-use crate::term::atomic_file::unwritable;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::files::atomic_file::unwritable;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 
 /// How long `backup --follow` sleeps between two fetches of new changes. If the whole cluster is
 /// lost, the writes made during the last such pause are not in the backup.

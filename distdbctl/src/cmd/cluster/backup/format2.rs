@@ -63,9 +63,9 @@ use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, LegacyBackupConnecti
 use crate::cmd::cluster::backup::format2::changes::{BackupChangeRecorder, RecordedKeyChange};
 use crate::cmd::cluster::backup::format2::history_items::{HistoryPage, to_backup_items};
 use crate::cmd::cluster::backup::format2::locks::{LockClaimsByName, data_directory, lock_names};
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::interrupt;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::interrupt;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 
 /// How many times the backup of a version 0.1 daemon is attempted. A failover, a change of a
 /// prefix's mode or a compaction can abort an attempt.

@@ -15,10 +15,10 @@ use serde::Serialize;
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::spans::{note_replaced, show_chains, show_spans};
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 
 /// The description of one backup that `backup show` and `backup verify` print.
 #[derive(Debug, Serialize)]

@@ -9,8 +9,8 @@ use distdb_protocol::ops::frame;
 use distdb_protocol::ops::reply::Header;
 use distdb_protocol::ops::request::{Call, Request};
 
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::CliError;
 
 /// Sends a `backup` or `backup_more` request, and returns the answer. The node gives up after
 /// `timeout`, and this client after a further `grace`.

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use distdb_protocol::identity::ClusterId;
 use distdb_store::backup::format::{MAGIC, Reader};
 
-use crate::term::atomic_file::destination::WriteDestinationKind;
-use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
+use crate::error::CliError;
+use crate::files::atomic_file::destination::WriteDestinationKind;
+use crate::files::atomic_file::{AtomicFile, unwritable};
+use crate::output::CliOutputStreams;
 
 /// An old backup that must not be overwritten is kept under a new name, such as `FILE.unreadable`.
 /// If that name is taken, a number up to this limit is appended.

@@ -6,10 +6,10 @@ use distdb_protocol::time::show_unix_ms;
 use distdb_store::backup::timeline::{Cover, Scan, Span};
 use serde::Serialize;
 
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 
 /// A row of `backup show DIR`: a range of times and revisions. The row describes either one full
 /// backup with its later changes, or, as with `--spans`, one period of the timeline.

@@ -13,14 +13,14 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::status::Status;
 
 use crate::cmd::cluster::secret;
+use crate::connect::client::CliNodeClient;
+use crate::connect::interrupt;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, LocalErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput, or_dash};
 use crate::support::changed_field::AnswerWithChanged;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput, or_dash};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::interrupt;
-use crate::term::output::CliOutputStreams;
 
 /// How often `member rotate-key` checks whether the new TLS keys are in use. The switch to a new
 /// key takes about two heartbeat intervals.

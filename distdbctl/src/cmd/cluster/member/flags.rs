@@ -7,8 +7,8 @@ use distdb_protocol::access::ROLE;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::placement::read_zone;
 
+use crate::flags::arguments::{duration, duration_or_zero};
 use crate::support::changed_field::IfExistsFlag;
-use crate::term::arguments::{duration, duration_or_zero};
 
 /// The subcommands of `member`.
 #[derive(Debug, Subcommand)]

@@ -20,8 +20,8 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::{Health, Status};
 
-use crate::term::client::{self, Deadline};
-use crate::term::flags::GlobalFlags;
+use crate::connect::client::{self, Deadline};
+use crate::flags::GlobalFlags;
 
 /// How long `status --all` keeps comparing nodes whose state hashes differ, to rule out a write in
 /// flight as the cause. A write reaches a healthy peer and its disk in much less time.

@@ -2,7 +2,7 @@
 
 use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 
-use crate::term::table;
+use crate::output::table;
 
 const HEADER: [&str; 5] = ["MEMBER", "ROLE", "ZONE", "ADDRESS", "STATE"];
 const ZONE_COLUMN: usize = 2;

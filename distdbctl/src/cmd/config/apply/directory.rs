@@ -12,11 +12,11 @@ use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
 use crate::cmd::config::apply::{check_size, in_file};
+use crate::error::CliError;
+use crate::flags::arguments;
+use crate::output::CliOutputStreams;
 use crate::support::operands;
 use crate::support::pipeline::unreadable;
-use crate::term::arguments;
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 pub(super) fn read(
     root: &Path,

@@ -15,8 +15,8 @@ use distdb_protocol::ops::keys;
 use distdb_protocol::ops::reply::{self, Version};
 use distdb_protocol::ops::request::Request;
 
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
 
 /// `history KEY --limit N` first fetches this many of the key's oldest changes. If that is its
 /// whole history, the backward search for the last N changes is not needed.

@@ -11,8 +11,8 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
+use crate::connect::client::CliNodeClient;
+use crate::error::{CliError, CliErrorCode};
 
 /// Tells `import` whether a key already exists in the cluster. It lists the keys below `prefix`
 /// lazily, fetching and caching only the pages that would contain an imported key.

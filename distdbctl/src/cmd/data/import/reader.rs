@@ -10,13 +10,13 @@ use serde_json::value::RawValue;
 
 use crate::cmd::data::import::flags::ImportFormat;
 use crate::cmd::data::import::record::{ImportRecord, ImportRecordDialect};
+use crate::error::CliError;
 use crate::formats::dotenv;
 use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
 use crate::formats::export_lines::ExportTrailer;
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject};
 use crate::formats::tree;
-use crate::term::error::CliError;
 
 /// Turns each document of the input of `import` (a JSON value or a .env file) into the keys and
 /// values to store. It remembers what earlier documents have shown about the input's format.

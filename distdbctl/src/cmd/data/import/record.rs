@@ -13,10 +13,10 @@ use distdb_protocol::key::Key;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+use crate::error::CliError;
 use crate::formats::entries::{ImportEntries, wrong};
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject, decoded};
-use crate::term::error::CliError;
 
 /// The JSON fields that `import` reads from an input entry in distdb's own format.
 const OWN_FIELDS: [&str; 9] =

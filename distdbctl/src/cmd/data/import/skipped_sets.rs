@@ -7,10 +7,10 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::reply::Get;
 use distdb_protocol::ops::request::Request;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
 use crate::formats::import_warnings::shown;
-use crate::term::answer;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
+use crate::output::answer;
 
 /// Tracks the set-valued keys that `import --on-conflict skip` has skipped because they exist, in
 /// order to warn if the stored set lacks elements that are in the input.

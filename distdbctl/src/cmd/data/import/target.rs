@@ -18,10 +18,10 @@ use distdb_protocol::value::Value;
 use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
 use crate::cmd::data::import::flags::ImportConflictPolicy;
 use crate::cmd::data::import::skipped_sets::SkippedSets;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::{CliError, CliErrorCode};
 use crate::formats::entries::ImportEntry;
 use crate::formats::import_warnings::shown;
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::{CliError, CliErrorCode};
 
 /// The cluster into which keys are imported: its modes, and the keys that it already has.
 pub(super) struct ImportTarget {

@@ -13,9 +13,9 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::state_file::StateFile;
+use crate::connect::client::CliNodeClient;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::files::state_file::StateFile;
 
 /// How often a watch without changes saves the current revision in its `--cursor` file. An old
 /// saved revision would eventually be compacted, and the watch could not resume from it.
@@ -131,7 +131,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::term::exit::CliExitCode;
+    use crate::error::exit::CliExitCode;
 
     #[test]
     fn a_cursor_goes_on_where_it_was() {

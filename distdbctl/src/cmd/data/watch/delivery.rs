@@ -9,13 +9,13 @@ use nix::sys::signal::Signal;
 use serde::Serialize;
 
 use crate::cmd::data::watch::flags::{WatchArgs, WatchCommandErrorPolicy, WatchExecGranularity};
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 use crate::process::child::ChildCommandRunner;
 use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::process::waiting;
-use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::output::CliOutputStreams;
 
 /// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -10,8 +10,8 @@ use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::error::CliError;
 
 /// Reads the existing keys for `watch --initial`, one page at a time.
 pub(super) struct InitialWatchKeysPager {

@@ -12,10 +12,10 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::watching::{WatchBegun, WatchEvent};
 
 use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::outage::OutageReporter;
-use crate::term::output::CliOutputStreams;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::outage::OutageReporter;
+use crate::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::output::CliOutputStreams;
 
 /// What a watch yields: changes, or a progress notification.
 #[derive(Debug)]

@@ -6,16 +6,16 @@ use std::os::fd::BorrowedFd;
 use std::time::Instant;
 
 use crate::cmd::jobs::exec::ExecArgs;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::direct::DirectCommand;
 use crate::process::helper::ChildSetup;
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::CommandKind;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 pub(super) const RESTARTING: &str = "the variables have changed; restarting the command";
 pub(super) const KEPT: &str = "the command keeps its old variables";

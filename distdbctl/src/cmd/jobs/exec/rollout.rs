@@ -100,6 +100,11 @@ use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, Sto
 use crate::cmd::jobs::exec::rollout::oom_counter::OomKillCounter;
 use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
 use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread, RequestServer};
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::process::check::RunningCheck;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::KeyChangeWatcher;
@@ -107,11 +112,6 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::PrefixState;
 use crate::support::rollout::store::RolloutStore;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 /// How long an exiting `exec --rollout` waits for its health report to be deleted from the cluster.
 /// If the deletion doesn't finish, the report expires with its lease.

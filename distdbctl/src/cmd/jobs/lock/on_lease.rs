@@ -15,18 +15,18 @@ use distdb_protocol::ops::reply::{Claimed, Holder};
 use distdb_protocol::ops::request::Request;
 
 use crate::cmd::jobs::lock::withdrawable_claim::{ClaimDecision, WithdrawableClaim};
+use crate::connect::client::CliNodeClient;
+use crate::error::exit::CliExitCode;
+use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
+use crate::output::answer::{CommandOutput, TextOutput};
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
 use crate::support::locking::claim::{NOT_RENEWED_NOTE, NOTE_AFTER};
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::held_lease::HeldLease;
-use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::output::CliOutputStreams;
 
 /// When `lock --lease` gives up waiting, the cluster gets at most this long to cancel the lock
 /// request. That covers a failover, and keeps a long `--timeout` from looking like a hang.

@@ -11,13 +11,13 @@ use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::job;
+use crate::connect::client::CliNodeClient;
+use crate::connect::outage::OutageReporter;
+use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::support::locking;
 use crate::support::locking::held_lease::HeldLease;
-use crate::term::client::CliNodeClient;
-use crate::term::outage::OutageReporter;
-use crate::term::output::CliOutputStreams;
 
 pub(super) struct CliTakeDriver<'a> {
     pub(super) client: CliNodeClient,

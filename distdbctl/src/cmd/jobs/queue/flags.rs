@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand};
 use distdb_protocol::client::queue::DELAY_MIN;
 
+use crate::flags::arguments::{duration_or_zero, ttl};
 use crate::support::flags::{IdempotencyFlag, ValueSourceArgs};
 use crate::support::job_flags::name;
-use crate::term::arguments::{duration_or_zero, ttl};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {

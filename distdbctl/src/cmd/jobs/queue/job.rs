@@ -4,15 +4,15 @@ use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::queue::{Job, Retry};
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::support::locking;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
 
 pub(super) fn work(
     job: &Job,

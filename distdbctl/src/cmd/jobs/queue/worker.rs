@@ -10,17 +10,17 @@ use serde::de::IgnoredAny;
 use crate::cmd::jobs::queue::driver::CliTakeDriver;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::job;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::outage::OutageReporter;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::inherited;
+use crate::flags::GlobalFlags;
+use crate::output::CliOutputStreams;
 use crate::process::signals::{self, ProcessTermination, UnixSignalReader};
 use crate::process::{child, waiting};
 use crate::support::locking;
 use crate::support::locking::held_lease::HeldLease;
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
-use crate::term::outage::OutageReporter;
-use crate::term::output::CliOutputStreams;
 
 /// How long an exiting queue worker tries to delete the key that lists it as waiting for an item. A
 /// leftover key only delays one item by a second or two, so a longer wait isn't worth it.

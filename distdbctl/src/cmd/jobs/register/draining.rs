@@ -7,10 +7,10 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
+use crate::output::CliOutputStreams;
 use crate::process::guarded::GuardedCommand;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::{terminal, waiting};
-use crate::term::output::CliOutputStreams;
 
 const NOT_DRAINED: &str = "warning: the command ended before --drain was over, probably because \
     it got the signal too; in a systemd unit, set KillMode=mixed";

@@ -14,10 +14,10 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::value::Value;
 
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::CliError;
+use crate::output::CliOutputStreams;
 use crate::process::waiting;
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 const COLLISION_ADVICE: &str = " (machines that share a node or a host name, as with --host, each \
     need their own --instance NAME; see distdbctl help agents)";

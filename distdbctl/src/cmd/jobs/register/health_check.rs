@@ -5,9 +5,9 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::repeated_check::RepeatedCheck;
 use crate::process::waiting;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 pub(super) struct ServiceHealthCheck {
     pub(super) line: String,

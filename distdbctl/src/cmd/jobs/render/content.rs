@@ -8,12 +8,12 @@ use distdb_protocol::ops::status::Hello;
 use crate::cmd::jobs::render::RETRY_PAUSES;
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::error::CliError;
 use crate::jinja::render_error::RenderError;
+use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
 use crate::support::change_watcher::ChangeWaitOutcome;
 use crate::support::key_follower::KeyFollower;
-use crate::term::error::CliError;
-use crate::term::output::CliOutputStreams;
 
 /// Follows the two inputs of `render`: the keys, and the template, which SIGHUP reloads.
 pub(super) struct RenderContent<'a> {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use nix::unistd::{Group, Uid, User};
 
+use crate::files::atomic_file::permissions::{FileOwner, FilePermissions};
+use crate::flags::arguments::{delay, duration};
 use crate::support::job_flags::{FirstReadFlags, shell_line};
-use crate::term::arguments::{delay, duration};
-use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RenderArgs {

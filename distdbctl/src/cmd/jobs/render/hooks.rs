@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::time_limit::CommandTimeLimit;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
 
 /// Without `--command-timeout`, how long a check or a reload may hold back newer content.
 const HOLD_BACK_MAX: Duration = Duration::from_secs(30);

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::hooks::{NewerContentProbe, RenderHooks};
-use crate::term::atomic_file::destination::WriteDestinationKind;
-use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
-use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
-use crate::term::inherited;
-use crate::term::output::CliOutputStreams;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
+use crate::files::atomic_file::destination::WriteDestinationKind;
+use crate::files::atomic_file::permissions::{FileOwner, FilePermissions};
+use crate::files::atomic_file::{AtomicFile, sync_name, unwritable};
+use crate::files::inherited;
+use crate::output::CliOutputStreams;
 
 /// The mode of a new file without `--mode`. Only its owner may read it, as it may hold passwords.
 const NEW_FILE_MODE: u32 = 0o600;

@@ -11,6 +11,10 @@ use distdb_protocol::ops::status::Hello;
 use distdb_protocol::time::Time;
 use serde::Serialize;
 
+use crate::connect::client::CliNodeClient;
+use crate::error::{CliError, LocalErrorCode};
+use crate::output::CliOutputStreams;
+use crate::output::answer::TextOutput;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::progress::{
@@ -21,10 +25,6 @@ use crate::support::rollout::records::{
 };
 use crate::support::rollout::store::RolloutStore;
 use crate::support::rollout::{self, LOCK_POLL};
-use crate::term::answer::TextOutput;
-use crate::term::client::CliNodeClient;
-use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::output::CliOutputStreams;
 
 /// The columns of the table of processes that `rollout` prints. `reason` says why a process is
 /// unhealthy, and is omitted if none is.

@@ -4,9 +4,9 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::ops::request::Request;
 use serde::de::DeserializeOwned;
 
-use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
-use crate::term::interrupt;
+use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::interrupt;
+use crate::error::CliError;
 
 /// The maximum number of pipelined requests. It is limited because the node buffers their answers.
 pub(crate) const BATCH_MAX: usize = 128;

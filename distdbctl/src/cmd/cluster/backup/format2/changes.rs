@@ -13,7 +13,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
 use crate::cmd::cluster::backup::format2::bulk::LegacyBackupConnection;
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// A put or delete of a key in raft mode, as seen by a watch during the backup of a version 0.1
 /// daemon.

@@ -8,7 +8,7 @@ use distdb_store::backup::builder::{Entry, Item};
 use distdb_store::kv::history::Author;
 use serde::Deserialize;
 
-use crate::term::error::CliError;
+use crate::error::CliError;
 
 /// One page of the answer to a `history` request.
 #[derive(Deserialize)]

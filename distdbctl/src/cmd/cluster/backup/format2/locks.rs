@@ -10,7 +10,7 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::locks::Sharing;
 use nix::sys::socket::{getsockopt, sockopt};
 
-use crate::term::client::CliNodeClient;
+use crate::connect::client::CliNodeClient;
 
 /// The lock requests found in the files of a 0.1 daemon, which has no operation to list its locks
 /// for a backup. Maps `lock name -> requesting lease -> shared or exclusive`.

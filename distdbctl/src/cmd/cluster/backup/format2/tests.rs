@@ -149,11 +149,7 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> MigratedBackup {
     });
     let spec = Backup { no_history: !has_history, ..Backup::new() };
     migrate(
-        &CliNodeClient::at(
-            &crate::term::flags::GlobalFlags::default(),
-            &path,
-            Duration::from_secs(30),
-        ),
+        &CliNodeClient::at(&crate::flags::GlobalFlags::default(), &path, Duration::from_secs(30)),
         &spec,
         locks,
     )

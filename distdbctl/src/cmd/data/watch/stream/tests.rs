@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::*;
+use crate::error::exit::CliExitCode;
+use crate::flags::GlobalFlags;
 use crate::process::waiting;
-use crate::term::exit::CliExitCode;
-use crate::term::flags::GlobalFlags;
 
 /// Starts a mock node. For each connection, it reads the request, sends that connection's lines,
 /// and closes it, except for the last. The channel reports the `from` of each request.

@@ -19,10 +19,10 @@ use crate::cmd::jobs::exec::rollout::messages::{
     RolloutAction, RolloutEvent, StoreReply, StoreRequest,
 };
 use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
+use crate::error::{CliError, CliErrorCode};
 use crate::support::rollout::records::{CrashCount, PrefixState, ProcessReport, RolloutRecords};
 use crate::support::rollout::view::RolloutView;
 use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
-use crate::term::error::{CliError, CliErrorCode};
 
 /// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 
 use distdb_protocol::identity::ClusterId;
 
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{
     CrashCount, FORGOTTEN_REVISION, PrefixState, ProcessReport, RolloutRecords, StoredRecords,
 };
 use crate::support::rollout::source::RolloutSource;
 use crate::support::rollout::view::RolloutView;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
 
 #[derive(Debug)]
 pub(super) enum RolloutEvent {

@@ -16,12 +16,12 @@ use distdb_protocol::ops::status::Hello;
 use serde::de::DeserializeOwned;
 
 use crate::cmd::jobs::exec::rollout::messages::OwnReport;
+use crate::connect::client::{CliNodeClient, Deadline};
+use crate::error::CliError;
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::support::operands;
 use crate::support::rollout::records::{self, ProcessReport, RolloutRecord};
 use crate::support::rollout::{self, UNITS};
-use crate::term::client::{CliNodeClient, Deadline};
-use crate::term::error::CliError;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);

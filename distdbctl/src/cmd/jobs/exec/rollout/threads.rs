@@ -25,6 +25,9 @@ use serde::de::IgnoredAny;
 use crate::cmd::jobs::exec::rollout::machine::LOCK_TTL;
 use crate::cmd::jobs::exec::rollout::messages::{RolloutEvent, StoreReply, StoreRequest};
 use crate::cmd::jobs::exec::updates::RETRY_PAUSE;
+use crate::connect::client::CliNodeClient;
+use crate::error::CliError;
+use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::waiting;
 use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::locking;
@@ -33,9 +36,6 @@ use crate::support::operands;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{CrashCount, HostCrashes};
 use crate::support::rollout::store::RolloutStore;
-use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// The capacity of each thread's event channel. A thread blocks while its channel is full.
 const EVENTS_MAX: usize = 2;

@@ -18,11 +18,11 @@ use crate::cmd::jobs::exec::rollout::simulation::faults::ServiceBehavior;
 use crate::cmd::jobs::exec::rollout::simulation::store::{ModelClaim, ModelSettings, ModelStore};
 use crate::cmd::jobs::exec::rollout::simulation::waiter::SimulatedWaiter;
 use crate::cmd::jobs::exec::rollout::start;
+use crate::error::CliError;
+use crate::error::exit::CliExitCode;
 use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::progress::FINAL_POLL;
 use crate::support::rollout::records::CrashCount;
-use crate::term::error::CliError;
-use crate::term::exit::CliExitCode;
 
 /// How long the simulated systemd waits before it restarts `exec` (`RestartSec=`).
 const RESTART_PAUSE: Duration = Duration::from_secs(5);

@@ -12,11 +12,11 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::time::Time;
 
+use crate::error::CliError;
 use crate::support::rollout::records::{
     PrefixState, ProcessReport, RolloutRecord, RolloutRecords, StoredRecords, Written,
 };
 use crate::support::rollout::source::{LockStatus, RolloutSource};
-use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 

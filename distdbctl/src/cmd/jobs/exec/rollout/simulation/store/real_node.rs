@@ -13,11 +13,11 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
+use crate::connect::client::CliNodeClient;
+use crate::flags::GlobalFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::rollout::records::ReportedHealth;
 use crate::support::rollout::store::RolloutStore;
-use crate::term::client::CliNodeClient;
-use crate::term::flags::GlobalFlags;
 
 #[test]
 fn the_model_store_answers_as_a_real_node_does() {
