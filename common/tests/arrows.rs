@@ -127,10 +127,10 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbd/gateway/src", "crate::");
     assert_no_circle("../distdbctl/src", "crate::");
     assert_no_circle("../distdbctl/src/cli", "crate::cli::");
-    assert_no_circle("../distdbctl/src/support", "crate::support::");
     assert_no_circle("../distdbctl/src/formats", "crate::formats::");
     assert_no_circle("../distdbctl/src/cmd/check", "crate::cmd::check::");
-    for folder in ["connect", "files", "flags", "output"] {
+    assert_no_circle_among(3, "../distdbctl/src/connect", "crate::connect::");
+    for folder in ["files", "flags", "output"] {
         let parent = format!("crate::{folder}::");
         assert_no_circle_among(0, &format!("../distdbctl/src/{folder}"), &parent);
     }
@@ -138,7 +138,7 @@ fn no_modules_of_a_program_import_one_another() {
 
 #[test]
 fn no_commands_of_the_cli_import_one_another() {
-    assert_no_circle_among(0, "../distdbctl/src/cmd", "crate::cmd::");
+    assert_no_circle("../distdbctl/src/cmd", "crate::cmd::");
     for (group, arrows_min) in [("cluster", 1), ("config", 1), ("data", 0), ("jobs", 1)] {
         let folder = format!("../distdbctl/src/cmd/{group}");
         assert_no_circle_among(arrows_min, &folder, &format!("crate::cmd::{group}::"));

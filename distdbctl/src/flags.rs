@@ -1,6 +1,7 @@
 //! The flags that are shared by all commands, or by all commands that read.
 
 pub(crate) mod arguments;
+pub(crate) mod job_flags;
 pub(crate) mod ssh_logins;
 
 use std::ffi::OsString;

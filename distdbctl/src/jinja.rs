@@ -37,6 +37,7 @@ use distdb_protocol::ops::keys::Selection;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::CliError;
 use crate::jinja::compiler::header::SplitTemplate;
 use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
@@ -46,7 +47,6 @@ use crate::jinja::filters::maps;
 use crate::jinja::memory::MemoryLimit;
 use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
 /// The most steps that one evaluation of a Jinja template may take, which bounds its time. A
 /// step is one instruction, or 64 bytes of created data.

@@ -8,8 +8,9 @@
 //! cli: the table of commands, the parser and the dispatch; help, completion and batches
 //! cmd: the commands, each with its flags
 //! jinja: the template engine of `render --jinja`, and the only user of MiniJinja's `machinery`
-//! support: what commands share: flags, single and pipelined requests, watches, locks
-//! connect: the client that the flags configure: sockets, ssh, sessions and fences
+//! rollout: the keys of a rollout, and its progress
+//! connect: the client that the flags configure: sockets, ssh, sessions, pipelines and watches
+//! operands: values and prefixes on a command line, and the flags of the commands for keys
 //! formats: .env, JSON, TOML, YAML, exports and shell quoting
 //! process: runs and supervises users' commands
 //! files: atomic writes, state files and inherited descriptors
@@ -32,9 +33,10 @@ mod flags;
 mod formats;
 mod helper_processes;
 mod jinja;
+mod operands;
 mod output;
 mod process;
-mod support;
+mod rollout;
 
 use std::io::{IsTerminal, stderr, stdout};
 use std::process::ExitCode;

@@ -20,8 +20,8 @@ use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
+use crate::operands::flags::{PutConditionFlags, ValueSourceArgs};
 use crate::output;
-use crate::support::flags::{PutConditionFlags, ValueSourceArgs};
 
 /// The command-line client of distdb, a replicated key-value store
 #[derive(Debug, Parser)]

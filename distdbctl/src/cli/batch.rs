@@ -11,13 +11,13 @@ use serde::de::IgnoredAny;
 use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
+use crate::cmd::undo_warning::{self, BulkDeletion};
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
-use crate::support::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
-use crate::support::undo_warning::{self, BulkDeletion};
 
 pub(crate) fn batch(
     globals: &GlobalFlags,

@@ -54,11 +54,11 @@ use crate::cmd::jobs::queue::flags::QueueCommand;
 use crate::cmd::jobs::register::RegisterArgs;
 use crate::cmd::jobs::render::RenderArgs;
 use crate::cmd::jobs::rollout::RolloutArgs;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::top::TopArgs;
 use crate::cmd::trace::TraceArgs;
 use crate::error::CliError;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 /// What to do.
 #[derive(Debug, Subcommand)]

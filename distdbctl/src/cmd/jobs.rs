@@ -2,8 +2,10 @@
 
 pub(crate) mod elect;
 pub(crate) mod exec;
+pub(crate) mod key_follower;
 pub(crate) mod leader;
 pub(crate) mod lock;
+pub(crate) mod locking;
 pub(crate) mod once;
 pub(crate) mod queue;
 pub(crate) mod register;

@@ -13,11 +13,11 @@ use distdb_protocol::ops::keys::Selection;
 use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 
+use crate::connect::change_watcher::SELECTIONS_MAX;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::jinja::arguments::invalid;
 use crate::jinja::render_error::RenderError;
 use crate::jinja::{prefix_map, truth};
-use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
 /// The names of the functions and variables that distdb provides to Jinja templates.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];

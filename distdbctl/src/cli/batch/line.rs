@@ -14,14 +14,14 @@ use serde_json::{Map, Value};
 use crate::cli::args::{CommandParser, redaction};
 use crate::cli::command_table::Command;
 use crate::cmd::data::call;
+use crate::cmd::prepared_request::{PreparedRequest, ReplyDecoder, RequestPrecheck};
+use crate::cmd::printing::truncation;
 use crate::connect::client::decode;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::OutputFormat;
 use crate::output::CliOutputStreams;
 use crate::output::answer::PrintableAnswer;
-use crate::support::prepared_request::{PreparedRequest, ReplyDecoder, RequestPrecheck};
-use crate::support::printing::truncation;
 
 /// One input line of `distdbctl batch`, ready to be sent.
 pub(super) struct BatchRequest {

@@ -6,8 +6,9 @@ use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
 use crate::connect::client::{CliNodeClient, clock_warning};
+use crate::connect::readable;
+use crate::operands;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
-use crate::support::{operands, readable};
 
 /// Only this many `access` lines per batch are checked for users who lose access. Each check
 /// queries the node and stalls the batch.

@@ -14,11 +14,11 @@ use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};
 use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::words::ShellWords;
-use crate::error::CliError;
-use crate::formats::json_nesting::JsonNesting;
-use crate::support::pipeline::{
+use crate::connect::pipeline::{
     self, InvalidInputLine, PipelineInput, PipelineReadOutcome, PipelineRequestSource,
 };
+use crate::error::CliError;
+use crate::formats::json_nesting::JsonNesting;
 
 /// The size limit of one command in a batch. A `put` can hold two values (the new one and
 /// `--if-value`), and shell quoting can make each five times as long. That needs 10 times the value

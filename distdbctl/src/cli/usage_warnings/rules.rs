@@ -20,8 +20,8 @@ use crate::cmd::data::txn::TxnArgs;
 use crate::cmd::data::watch::flags::WatchArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
 use crate::formats::excerpt::hides_values;
+use crate::operands::flags::ValueSourceArgs;
 use crate::output::quoting::quoted;
-use crate::support::flags::ValueSourceArgs;
 
 /// The extensions of text and configuration files. A user who types `put KEY app.json` probably
 /// wants to store the file's contents, not its name.

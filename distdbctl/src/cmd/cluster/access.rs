@@ -9,15 +9,15 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;
 
+use crate::cmd::changed_field::IfExistsFlag;
+use crate::cmd::prefix_checks::NeighbourSearch;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::words;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::changed_field::IfExistsFlag;
-use crate::support::prefix_checks::NeighbourSearch;
-use crate::support::prepared_request::PreparedRequest;
 
 /// The subcommands of `access`.
 #[derive(Debug, Subcommand)]

@@ -30,8 +30,8 @@ use crate::error::{CliError, CliErrorCode};
 use crate::files::atomic_file::AtomicFile;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
+use crate::operands;
 use crate::output::CliOutputStreams;
-use crate::support::operands;
 
 pub(crate) fn run(
     globals: &GlobalFlags,

@@ -7,6 +7,7 @@ use distdb_protocol::ops::admin::{self, Purpose};
 use distdb_protocol::ops::cluster;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -15,8 +16,7 @@ use crate::flags::words;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
 use crate::output::quoting::quoted;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::rollout::halts;
+use crate::rollout::halts;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExplainArgs {

@@ -7,10 +7,10 @@ use distdb_input::size;
 use distdb_protocol::ops::fault::{self, Direction, FaultKind, Faults};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::CliError;
 use crate::flags::arguments::{delay, duration_or_zero};
 use crate::output::answer::{CommandOutput, TextOutput, or_dash};
-use crate::support::prepared_request::PreparedRequest;
 
 /// The subcommands of `fault`.
 #[derive(Debug, Subcommand)]

@@ -6,9 +6,9 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::{self, Check};
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::flags::arguments::duration;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct HealthArgs {

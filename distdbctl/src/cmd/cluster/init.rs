@@ -4,8 +4,8 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::forming::{self, Initialized};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct InitArgs {

@@ -21,12 +21,12 @@ use serde::de::DeserializeOwned;
 
 use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand, MemberRemoveArgs};
 use crate::cmd::cluster::status;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 /// The timeout for the extra requests with which `member` commands decide whether to print a
 /// warning. It is long enough for a leader election. After a timeout, the command runs without the

@@ -8,11 +8,11 @@ use distdb_protocol::ops::admin::ModeSet;
 use distdb_protocol::ops::cluster::Modes;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::CliError;
 use crate::flags::arguments;
 use crate::flags::words;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 /// The subcommands of `mode`.
 #[derive(Debug, Subcommand)]

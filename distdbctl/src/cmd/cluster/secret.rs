@@ -16,12 +16,12 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
+use crate::cmd::changed_field::IfExistsFlag;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::changed_field::IfExistsFlag;
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SecretArgs {

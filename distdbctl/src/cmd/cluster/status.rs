@@ -15,13 +15,13 @@ use distdb_protocol::ops::status::{
 };
 use distdb_protocol::ops::urls::{ListedMember, MemberList};
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::{self, CliNodeClient, decode, sockets};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput, or_dash};
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StatusArgs {

@@ -8,10 +8,10 @@ use distdb_protocol::ops::admin;
 use distdb_protocol::ops::reply::Synced;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::CliError;
 use crate::flags::arguments;
 use crate::output::answer::{PrintableAnswer, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SyncArgs {

@@ -5,8 +5,8 @@ use distdb_protocol::access::STRICT_VERSION;
 use distdb_protocol::ops::cluster::Settings;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 /// The subcommands of `upgrade`.
 #[derive(Debug, Subcommand)]

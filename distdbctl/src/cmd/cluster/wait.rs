@@ -10,6 +10,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 
 use crate::cmd::jobs::rollout;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
@@ -17,7 +18,6 @@ use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WaitArgs {

@@ -10,14 +10,15 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
+use crate::cmd::prefix_checks;
+use crate::cmd::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::connect::client::CliNodeClient;
+use crate::connect::{binary_keys, readable};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
+use crate::operands::RequiredPrefix;
 use crate::output::CliOutputStreams;
-use crate::support::operands::RequiredPrefix;
-use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
-use crate::support::{binary_keys, prefix_checks, readable};
 
 /// The size limit for the file or directory that `apply` reads, all of which is held in memory. It
 /// is four times what one transaction can change.

@@ -10,14 +10,14 @@ use distdb_protocol::ops::reply::Compacted;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::arguments::duration;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::rollout::halts;
+use crate::rollout::halts;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CompactArgs {

@@ -8,16 +8,17 @@ use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 
+use crate::cmd::prefix_update::{self, PrefixSnapshot};
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::differences;
 use crate::connect::client::CliNodeClient;
+use crate::connect::{binary_keys, readable};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
+use crate::operands;
+use crate::operands::flags::RevisionOrTime;
 use crate::output::CliOutputStreams;
-use crate::support::flags::RevisionOrTime;
-use crate::support::prefix_update::{self, PrefixSnapshot};
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::differences;
-use crate::support::{binary_keys, operands, readable};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DiffArgs {

@@ -15,17 +15,19 @@ use distdb_protocol::ops::reply::{self, Item, Written};
 use distdb_protocol::ops::request::Request;
 use tempfile::TempDir;
 
+use crate::cmd::printing::items;
+use crate::cmd::{prefix_update, ranges};
 use crate::connect::client::CliNodeClient;
+use crate::connect::pipeline;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::files::atomic_file::unwritable;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
 use crate::process::child::{self, ChildCommandRunner};
-use crate::support::printing::items;
-use crate::support::{operands, pipeline, prefix_update, ranges};
 
 /// How much of the key goes into the temporary file's name. A file name has at most 255 bytes, and
 /// editors add to it for their swap and backup files.

@@ -12,10 +12,10 @@ use distdb_protocol::ops::keys;
 use distdb_protocol::ops::reply::{self, Version};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::error::CliError;
 use crate::output::answer::{self, CommandOutput, TextOutput, or_dash};
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct HistoryArgs {

@@ -15,21 +15,21 @@ use distdb_protocol::ops::reply::{self, Item};
 use distdb_protocol::ops::request::Request;
 
 use crate::cmd::config::history::log;
+use crate::cmd::prefix_checks::NeighbourSearch;
+use crate::cmd::prefix_update::{self, PrefixSnapshot, ValueWithLease};
+use crate::cmd::printing::{differences, items};
+use crate::cmd::ranges;
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::readable;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
 use crate::formats::excerpt;
+use crate::operands::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
 use crate::output::CliOutputStreams;
 use crate::output::quoting::quoted;
-use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
-use crate::support::prefix_checks::NeighbourSearch;
-use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
-use crate::support::printing::{differences, items};
-use crate::support::ranges;
-use crate::support::readable;
-use crate::support::rollout::halts;
+use crate::rollout::halts;
 
 const ADVICE_TIME_MAX: Duration = Duration::from_secs(1);
 

@@ -10,17 +10,17 @@ use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::items;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::arguments;
 use crate::formats::excerpt::excerpt;
+use crate::operands;
+use crate::operands::flags::WriteFlags;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::flags::WriteFlags;
-use crate::support::operands;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::items;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SetElementsArgs {

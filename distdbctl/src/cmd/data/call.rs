@@ -8,13 +8,13 @@ use distdb_protocol::ops::request as requests;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::cmd::printing::truncation;
 use crate::connect::client::fence::FencePlan;
 use crate::connect::client::{CliNodeClient, Deadline, decode};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::CliOutputStreams;
 use crate::process::waiting;
-use crate::support::printing::truncation;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CallArgs {

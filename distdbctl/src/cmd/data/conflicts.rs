@@ -10,17 +10,17 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::{keys, reply};
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::{items, siblings};
 use crate::connect::client::CliNodeClient;
+use crate::connect::readable;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::flags::arguments;
+use crate::operands;
+use crate::operands::flags::ValueSourceArgs;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
-use crate::support::flags::ValueSourceArgs;
-use crate::support::operands;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::{items, siblings};
-use crate::support::readable;
 
 /// The subcommands of `conflicts`, which list, show and resolve a key's concurrent values.
 #[derive(Debug, Subcommand)]

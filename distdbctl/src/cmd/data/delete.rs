@@ -11,19 +11,19 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted};
 use distdb_protocol::ops::span::Span;
 
+use crate::cmd::prefix_checks::{self, NeighbourSearch};
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::ranges::{self, RangeFlags};
+use crate::cmd::undo_warning::{self, BulkDeletion};
+use crate::connect::binary_keys::{self, BinaryKeysFlag};
 use crate::connect::client::CliNodeClient;
+use crate::connect::readable;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
+use crate::operands::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
+use crate::operands::prefix;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
-use crate::support::binary_keys::{self, BinaryKeysFlag};
-use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
-use crate::support::operands::prefix;
-use crate::support::prefix_checks::{self, NeighbourSearch};
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::ranges::{self, RangeFlags};
-use crate::support::readable;
-use crate::support::undo_warning::{self, BulkDeletion};
 
 /// The flags of `delete` that select several keys, and so replace the KEY operand.
 const MULTI_KEY_FLAGS: [&str; 4] = ["prefix", "all", "start", "end"];

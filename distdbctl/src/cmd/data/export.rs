@@ -15,18 +15,19 @@ use distdb_protocol::ops::locks::LeaseList;
 use distdb_protocol::ops::reply::{Get, Item, Leases, List};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prefix_checks::{self, NeighbourSearch};
+use crate::cmd::prefix_update::modes;
+use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
+use crate::connect::readable;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::FreshnessFlags;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
-use crate::support::prefix_checks::{self, NeighbourSearch};
-use crate::support::prefix_update::modes;
-use crate::support::readable;
-use crate::support::{binary_keys, operands};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExportArgs {

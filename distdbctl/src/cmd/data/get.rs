@@ -7,14 +7,14 @@ use distdb_protocol::clock::context::Context;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::{keys, reply};
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::siblings;
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::FreshnessFlags;
+use crate::operands::flags::AsOfFlags;
 use crate::output::answer::{self, PrintableAnswer, TextOutput};
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::flags::AsOfFlags;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::siblings;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct GetArgs {

@@ -29,18 +29,18 @@ use crate::cmd::data::import::flags::{ImportArgs, ImportConflictPolicy, ImportFo
 use crate::cmd::data::import::reader::ImportDocumentReader;
 use crate::cmd::data::import::target::{ImportTarget, InFlightImportKey};
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::pipeline::{
+    self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
+};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
 use crate::formats::dotenv;
 use crate::formats::entries::ImportEntries;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{PrintableAnswer, TextOutput};
-use crate::support::operands;
-use crate::support::pipeline::{
-    self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
-};
 
 /// The outcome of an import: how many keys were stored, skipped and refused.
 #[derive(Debug, Default, Serialize)]

@@ -6,11 +6,11 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::{keys, reply};
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::CliError;
 use crate::flags::arguments;
+use crate::operands::flags::WriteFlags;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::flags::WriteFlags;
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct IncrArgs {

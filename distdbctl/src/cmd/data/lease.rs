@@ -11,17 +11,17 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 use distdb_protocol::time::millis;
 
+use crate::cmd::changed_field::IfExistsFlag;
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::connect::client::CliNodeClient;
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::arguments::duration;
+use crate::operands::flags::IdempotencyFlag;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::changed_field::IfExistsFlag;
-use crate::support::flags::IdempotencyFlag;
-use crate::support::prepared_request::PreparedRequest;
 
 /// The subcommands of `lease`, which manage leases.
 #[derive(Debug, Subcommand)]

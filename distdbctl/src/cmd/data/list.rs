@@ -10,20 +10,20 @@ use distdb_protocol::ops::scan::{Page, Sort};
 use distdb_protocol::ops::span::Span;
 use serde::Serialize;
 
+use crate::cmd::prefix_checks;
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::items::listed;
+use crate::cmd::ranges::SortBy;
+use crate::connect::binary_keys::{self, BinaryKeysFlag};
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::arguments;
 use crate::flags::{FreshnessFlags, GlobalFlags};
+use crate::operands::flags::AsOfFlags;
+use crate::operands::prefix;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::binary_keys::{self, BinaryKeysFlag};
-use crate::support::flags::AsOfFlags;
-use crate::support::operands::prefix;
-use crate::support::prefix_checks;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::items::listed;
-use crate::support::ranges::SortBy;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ListArgs {

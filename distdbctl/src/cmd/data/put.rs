@@ -10,16 +10,16 @@ use distdb_protocol::ops::{keys, reply};
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::items::written;
+use crate::cmd::ranges;
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::error::CliError;
-use crate::output::answer::{self, CommandOutput, TextOutput};
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::flags::{
+use crate::operands::flags::{
     ConditionFlags, PutConditionFlags, ValueSourceArgs, WriteFlags, check_acks, conditions,
 };
-use crate::support::operands::{checked_value, value};
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::items::written;
-use crate::support::ranges;
+use crate::operands::{checked_value, value};
+use crate::output::answer::{self, CommandOutput, TextOutput};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct PutArgs {

@@ -21,11 +21,11 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::transaction::{Step, Transaction};
 
+use crate::cmd::prefix_checks::{NeighbourSearch, lacks_separator};
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::{CliError, LocalErrorCode};
 use crate::formats::{dollar_quote, excerpt};
-use crate::support::flags::IdempotencyFlag;
-use crate::support::prefix_checks::{NeighbourSearch, lacks_separator};
-use crate::support::prepared_request::PreparedRequest;
+use crate::operands::flags::IdempotencyFlag;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TxnArgs {

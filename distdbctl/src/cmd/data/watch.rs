@@ -26,6 +26,7 @@ use crate::cmd::data::watch::delivery::{WatchChangeBatch, WatchChangeConsumer};
 use crate::cmd::data::watch::flags::{WatchArgs, WatchExecGranularity};
 use crate::cmd::data::watch::initial_state::InitialWatchKeysPager;
 use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
+use crate::connect::binary_keys;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
@@ -35,7 +36,6 @@ use crate::flags::arguments;
 use crate::output::CliOutputStreams;
 use crate::process::signals::ProcessTermination;
 use crate::process::waiting;
-use crate::support::binary_keys;
 
 pub(crate) fn watch(
     globals: &GlobalFlags,

@@ -7,18 +7,18 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
+use crate::cmd::jobs::locking::flags::LockClaimFlags;
+use crate::cmd::jobs::locking::hold;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
+use crate::operands::value_of;
 use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::stopping::CommandKind;
 use crate::process::{child, signals};
-use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::hold;
-use crate::support::operands::value_of;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ElectArgs {

@@ -13,21 +13,22 @@ use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
+use crate::cmd::prefix_checks;
+use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::files::inherited;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments::{duration, duration_or_zero};
+use crate::flags::job_flags::{FirstReadFlags, name, shell_line};
 use crate::formats::env_variables::EnvNamingFlags;
+use crate::operands::RequiredPrefix;
 use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::helper::{self, not_run};
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::signals::{self, UnixSignalReader};
-use crate::support::job_flags::{FirstReadFlags, name, shell_line};
-use crate::support::operands::RequiredPrefix;
-use crate::support::{binary_keys, prefix_checks};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExecArgs {

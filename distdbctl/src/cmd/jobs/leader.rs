@@ -11,6 +11,7 @@ use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::Holder;
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::connect::outage::OutageReporter;
 use crate::error::CliError;
@@ -20,7 +21,6 @@ use crate::flags::arguments;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
 use crate::process::waiting;
-use crate::support::prepared_request::PreparedRequest;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LeaderArgs {

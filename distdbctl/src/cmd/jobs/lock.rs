@@ -10,15 +10,15 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::locks::Sharing;
 
+use crate::cmd::jobs::locking::flags::LockClaimFlags;
+use crate::cmd::jobs::locking::{hold, host_and_pid, refuse_dashes_without_command};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
+use crate::operands::value_of;
 use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
-use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::{hold, host_and_pid, refuse_dashes_without_command};
-use crate::support::operands::value_of;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LockArgs {

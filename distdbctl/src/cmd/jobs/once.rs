@@ -9,17 +9,17 @@ use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::once::{self, Decision, Holder, Once};
 use distdb_protocol::ops::locks::Sharing;
 
+use crate::cmd::jobs::locking::flags::LockClaimFlags;
+use crate::cmd::jobs::locking::supervised_child::ChildOutcome;
+use crate::cmd::jobs::locking::{self, AcquiredLock};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::files::inherited;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments::duration;
+use crate::flags::job_flags::name;
 use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
-use crate::support::job_flags::name;
-use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::supervised_child::ChildOutcome;
-use crate::support::locking::{self, AcquiredLock};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct OnceArgs {

@@ -22,9 +22,9 @@ use crate::connect::client::CliNodeClient;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
-use crate::support::operands;
 
 pub(crate) fn queue(
     globals: &GlobalFlags,

@@ -32,6 +32,8 @@ use crate::error::exit::CliExitCode;
 use crate::files::inherited;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments::{duration, duration_or_zero, ttl};
+use crate::flags::job_flags::{name, shell_line};
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::guarded::GuardedCommand;
@@ -39,8 +41,6 @@ use crate::process::run::UserCommand;
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::{CommandKind, KillDeadlines};
-use crate::support::job_flags::{name, shell_line};
-use crate::support::operands;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RegisterArgs {

@@ -12,10 +12,12 @@ mod template_file;
 
 use std::time::{Duration, Instant};
 
+use crate::cmd::jobs::key_follower::KeyFollower;
 use crate::cmd::jobs::render::content::RenderContent;
 use crate::cmd::jobs::render::hooks::RenderHooks;
 use crate::cmd::jobs::render::output_file::{RenderOutputFile, RenderWriteOutcome};
 use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::connect::change_watcher::ChangeWaitOutcome;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
@@ -23,8 +25,6 @@ use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals::{self, UnixSignalReader};
-use crate::support::change_watcher::ChangeWaitOutcome;
-use crate::support::key_follower::KeyFollower;
 
 pub(crate) use flags::RenderArgs;
 

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use clap::Args as ClapArgs;
 
 use crate::cmd::jobs::rollout::report::RolloutReader;
+use crate::connect::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
 use crate::connect::client::CliNodeClient;
 use crate::connect::outage::OutageReporter;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::flags::GlobalFlags;
+use crate::flags::job_flags::name;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
 use crate::process::signals::{self, UnixSignalReader};
-use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
-use crate::support::job_flags::name;
-use crate::support::rollout::progress::{FINAL_POLL, RolloutProgress};
-use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
+use crate::rollout::progress::{FINAL_POLL, RolloutProgress};
+use crate::rollout::{LOCK_POLL, QUEUE_TIME};
 
 /// The interval at which `wait rollout` polls for a rollout that has no process yet.
 const APPEARANCE_POLL: Duration = Duration::from_millis(200);

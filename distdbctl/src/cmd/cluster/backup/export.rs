@@ -12,12 +12,12 @@ use distdb_store::backup::{Contents, RestoreError, restore, restore_moment};
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
 use crate::cmd::data::export::refuse_nothing;
+use crate::cmd::prefix_checks::NeighbourSearch;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::formats::export_lines::{ExportLine, ExportTrailer};
+use crate::operands;
 use crate::output::CliOutputStreams;
-use crate::support::operands;
-use crate::support::prefix_checks::NeighbourSearch;
 
 pub(super) fn export(
     path: &Path,

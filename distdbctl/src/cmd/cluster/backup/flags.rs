@@ -9,7 +9,7 @@ use distdb_store::backup::directory::Keep;
 
 use crate::error::CliError;
 use crate::flags::FreshnessFlags;
-use crate::support::flags::RevisionOrTime;
+use crate::operands::flags::RevisionOrTime;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct BackupArgs {

@@ -7,12 +7,12 @@ use distdb_protocol::ops::agents::{AgentList, AgentPage, AgentRevoke, AgentRevok
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Request;
 
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput, or_dash};
-use crate::support::prepared_request::PreparedRequest;
 
 const COLUMNS: &[&str] = &["name", "role", "seen", "expires", "state", "member", "away_since"];
 

@@ -12,15 +12,15 @@ use distdb_protocol::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdr
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::status::Status;
 
+use crate::cmd::changed_field::AnswerWithChanged;
 use crate::cmd::cluster::secret;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput, or_dash};
-use crate::support::changed_field::AnswerWithChanged;
-use crate::support::prepared_request::PreparedRequest;
 
 /// How often `member rotate-key` checks whether the new TLS keys are in use. The switch to a new
 /// key takes about two heartbeat intervals.

@@ -7,8 +7,8 @@ use distdb_protocol::access::ROLE;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::placement::read_zone;
 
+use crate::cmd::changed_field::IfExistsFlag;
 use crate::flags::arguments::{duration, duration_or_zero};
-use crate::support::changed_field::IfExistsFlag;
 
 /// The subcommands of `member`.
 #[derive(Debug, Subcommand)]

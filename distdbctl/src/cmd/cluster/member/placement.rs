@@ -11,13 +11,13 @@ use distdb_protocol::ops::status::{MemberStatus, Members, Status};
 use distdb_protocol::time::millis;
 
 use crate::cmd::cluster::member::unsent_warning;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::prepared_request::PreparedRequest;
 
 /// How often `member swap` checks whether the voter that it demotes has become an observer (a
 /// non-voting member). The change takes effect with the leader's next heartbeat.

@@ -12,11 +12,11 @@ use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
 use crate::cmd::config::apply::{check_size, in_file};
+use crate::connect::pipeline::unreadable;
 use crate::error::CliError;
 use crate::flags::arguments;
+use crate::operands;
 use crate::output::CliOutputStreams;
-use crate::support::operands;
-use crate::support::pipeline::unreadable;
 
 pub(super) fn read(
     root: &Path,

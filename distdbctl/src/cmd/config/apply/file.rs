@@ -11,11 +11,11 @@ use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::value::Value;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
+use crate::connect::pipeline;
 use crate::error::CliError;
 use crate::formats::dotenv;
 use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
 use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeValue};
-use crate::support::pipeline;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum ConfigFileFormat {

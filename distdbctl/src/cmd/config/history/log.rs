@@ -19,12 +19,14 @@ use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 use serde::Serialize;
 
 use crate::cmd::config::history::{HistoryArgs, cells, key_tail};
+use crate::cmd::prefix_update;
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::{binary_keys, readable};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
-use crate::support::{binary_keys, operands, prefix_update, readable};
 
 /// How many times a read at the oldest retained revision is tried. It can fail repeatedly, because
 /// in a busy cluster compaction may delete that revision before the read arrives.

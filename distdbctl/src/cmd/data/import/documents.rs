@@ -5,10 +5,10 @@ use std::io::{self, BufRead};
 
 use distdb_input::text::MARK;
 
+use crate::connect::pipeline::{self, PipelineInput};
 use crate::error::CliError;
 use crate::formats::entries::{ImportDocument, wrong};
 use crate::formats::json_nesting::JsonNesting;
-use crate::support::pipeline::{self, PipelineInput};
 
 /// The size limit for one document (a JSON value or a .env file) in the input of `import`, which
 /// holds each document in memory. JSON lines have no total limit, as each line is a document.

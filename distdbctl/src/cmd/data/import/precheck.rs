@@ -11,8 +11,8 @@ use distdb_input::text::Decoder;
 use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSplitter};
 use crate::cmd::data::import::reader::ImportDocumentReader;
 use crate::cmd::data::import::target::ImportTarget;
+use crate::connect::pipeline;
 use crate::error::CliError;
-use crate::support::pipeline;
 
 /// Fails if the JSON in the file at `path`, or on stdin, has a key that would lose its expiry, its
 /// siblings or its durability.

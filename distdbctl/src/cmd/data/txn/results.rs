@@ -7,12 +7,12 @@ use distdb_protocol::ops::scan::Page;
 use distdb_protocol::ops::transaction::{Step, StepDone, Transacted};
 use serde::Serialize;
 
+use crate::cmd::printing::truncation;
+use crate::cmd::ranges;
 use crate::connect::client::decode;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::answer::{CommandOutput, PrintableAnswer, TextOutput};
-use crate::support::printing::truncation;
-use crate::support::ranges;
 
 /// The JSON output of `distdbctl txn`: the node's reply to either a `txn` request (`Simple`) or a
 /// `transact` request (`General`).

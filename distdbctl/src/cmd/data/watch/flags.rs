@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use distdb_protocol::ops::watching::EventKind;
 
+use crate::cmd::ranges::RangeFlags;
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::flags::words;
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::ranges::RangeFlags;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WatchArgs {

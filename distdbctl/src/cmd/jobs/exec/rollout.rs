@@ -2,7 +2,7 @@
 //!
 //! A *state* is the set of variables that the prefix yields at one revision. A *turn* is the
 //! restart of one process with a new state; a lock orders the turns. Three
-//! [records](crate::support::rollout) each name a state: `good` (known to work), `trying` (being
+//! [records](crate::rollout) each name a state: `good` (known to work), `trying` (being
 //! tried in a turn) and `failed` (which *halts* the rollout of that state).
 //!
 //! [`machine`] makes the decisions, without IO. This file and its [`threads`] carry them out.
@@ -46,7 +46,7 @@
 //!    | after a failure, roll back; unlock ------->|
 //! ```
 //!
-//! [old]: crate::support::rollout::observer
+//! [old]: crate::rollout::observer
 //!
 //! # Invariants
 //!
@@ -100,18 +100,18 @@ use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, Sto
 use crate::cmd::jobs::exec::rollout::oom_counter::OomKillCounter;
 use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
 use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread, RequestServer};
+use crate::connect::change_watcher::KeyChangeWatcher;
 use crate::connect::client::CliNodeClient;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::process::check::RunningCheck;
 use crate::process::signals::{self, UnixSignalReader};
-use crate::support::change_watcher::KeyChangeWatcher;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::records::PrefixState;
-use crate::support::rollout::store::RolloutStore;
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::records::PrefixState;
+use crate::rollout::store::RolloutStore;
 
 /// How long an exiting `exec --rollout` waits for its health report to be deleted from the cluster.
 /// If the deletion doesn't finish, the report expires with its lease.

@@ -11,13 +11,13 @@ use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
+use crate::cmd::jobs::key_follower::KeyFollower;
 use crate::connect::client::CliNodeClient;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::CliError;
 use crate::flags::GlobalFlags;
+use crate::flags::job_flags::FirstReadFlags;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
-use crate::support::job_flags::FirstReadFlags;
-use crate::support::key_follower::KeyFollower;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
 /// How long `exec` waits after a key changes before it rereads the keys, so that a burst of changes
 /// causes only one restart of the user's command.

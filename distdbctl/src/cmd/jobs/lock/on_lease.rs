@@ -15,6 +15,9 @@ use distdb_protocol::ops::reply::{Claimed, Holder};
 use distdb_protocol::ops::request::Request;
 
 use crate::cmd::jobs::lock::withdrawable_claim::{ClaimDecision, WithdrawableClaim};
+use crate::cmd::jobs::locking::claim::{NOT_RENEWED_NOTE, NOTE_AFTER};
+use crate::cmd::jobs::locking::flags::LockClaimFlags;
+use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::connect::client::CliNodeClient;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
@@ -24,9 +27,6 @@ use crate::output::answer::{CommandOutput, TextOutput};
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
-use crate::support::locking::claim::{NOT_RENEWED_NOTE, NOTE_AFTER};
-use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::held_lease::HeldLease;
 
 /// When `lock --lease` gives up waiting, the cluster gets at most this long to cancel the lock
 /// request. That covers a failover, and keeps a long `--timeout` from looking like a hang.

@@ -9,6 +9,8 @@ use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::time::Time;
 
+use crate::cmd::jobs::locking;
+use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::job;
 use crate::connect::client::CliNodeClient;
@@ -16,8 +18,6 @@ use crate::connect::outage::OutageReporter;
 use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::support::locking;
-use crate::support::locking::held_lease::HeldLease;
 
 pub(super) struct CliTakeDriver<'a> {
     pub(super) client: CliNodeClient,

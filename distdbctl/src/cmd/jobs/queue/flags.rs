@@ -7,8 +7,8 @@ use clap::{Args as ClapArgs, Subcommand};
 use distdb_protocol::client::queue::DELAY_MIN;
 
 use crate::flags::arguments::{duration_or_zero, ttl};
-use crate::support::flags::{IdempotencyFlag, ValueSourceArgs};
-use crate::support::job_flags::name;
+use crate::flags::job_flags::name;
+use crate::operands::flags::{IdempotencyFlag, ValueSourceArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {

@@ -3,6 +3,9 @@
 use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::queue::{Job, Retry};
 
+use crate::cmd::jobs::locking;
+use crate::cmd::jobs::locking::held_lease::HeldLease;
+use crate::cmd::jobs::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -10,9 +13,6 @@ use crate::files::inherited;
 use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
-use crate::support::locking;
-use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 
 pub(super) fn work(
     job: &Job,

@@ -7,6 +7,8 @@ use distdb_protocol::client::queue::{Job, JobOptions, QueueKeys, Take, TakeDrive
 use distdb_protocol::client::retry::Awaits;
 use serde::de::IgnoredAny;
 
+use crate::cmd::jobs::locking;
+use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::cmd::jobs::queue::driver::CliTakeDriver;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::job;
@@ -19,8 +21,6 @@ use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::process::signals::{self, ProcessTermination, UnixSignalReader};
 use crate::process::{child, waiting};
-use crate::support::locking;
-use crate::support::locking::held_lease::HeldLease;
 
 /// How long an exiting queue worker tries to delete the key that lists it as waiting for an item. A
 /// leftover key only delays one item by a second or two, so a longer wait isn't worth it.

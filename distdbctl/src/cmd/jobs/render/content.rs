@@ -5,15 +5,15 @@ use std::time::Instant;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 
+use crate::cmd::jobs::key_follower::KeyFollower;
 use crate::cmd::jobs::render::RETRY_PAUSES;
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::connect::change_watcher::ChangeWaitOutcome;
 use crate::error::CliError;
 use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
-use crate::support::change_watcher::ChangeWaitOutcome;
-use crate::support::key_follower::KeyFollower;
 
 /// Follows the two inputs of `render`: the keys, and the template, which SIGHUP reloads.
 pub(super) struct RenderContent<'a> {

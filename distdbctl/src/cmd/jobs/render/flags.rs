@@ -8,7 +8,7 @@ use nix::unistd::{Group, Uid, User};
 
 use crate::files::atomic_file::permissions::{FileOwner, FilePermissions};
 use crate::flags::arguments::{delay, duration};
-use crate::support::job_flags::{FirstReadFlags, shell_line};
+use crate::flags::job_flags::{FirstReadFlags, shell_line};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RenderArgs {

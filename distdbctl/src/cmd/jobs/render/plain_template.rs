@@ -10,9 +10,9 @@ use distdb_protocol::key::{Key, check_prefix};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
 
+use crate::cmd::prefix_checks;
 use crate::error::CliError;
 use crate::formats::{excerpt, template_syntax};
-use crate::support::prefix_checks;
 
 /// The maximum number of missing keys that an error message lists.
 const MISSING_MAX: usize = 5;

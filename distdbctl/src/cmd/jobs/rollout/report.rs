@@ -12,19 +12,15 @@ use distdb_protocol::time::Time;
 use serde::Serialize;
 
 use crate::connect::client::CliNodeClient;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::{CliError, LocalErrorCode};
 use crate::output::CliOutputStreams;
 use crate::output::answer::TextOutput;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::progress::{
-    ListedProcess, ProgressLook, ProgressTracker, RolloutProgress,
-};
-use crate::support::rollout::records::{
-    self, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
-};
-use crate::support::rollout::store::RolloutStore;
-use crate::support::rollout::{self, LOCK_POLL};
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::progress::{ListedProcess, ProgressLook, ProgressTracker, RolloutProgress};
+use crate::rollout::records::{self, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords};
+use crate::rollout::store::RolloutStore;
+use crate::rollout::{self, LOCK_POLL};
 
 /// The columns of the table of processes that `rollout` prints. `reason` says why a process is
 /// unhealthy, and is omitted if none is.

@@ -1,8 +1,8 @@
 //! Computes what the records `good`, `trying` and `failed` should be, from a view of the rollout
 //! and what this process knows about itself. See rules 4 to 6 of the [parent module](super).
 
-use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords};
-use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::rollout::records::{PrefixState, RolloutRecord, RolloutRecords};
+use crate::rollout::view::{RecordSubject, RolloutView};
 
 /// A turn of a rolling restart: one process holds the rollout's lock, and restarts its command with
 /// the new settings `state`.

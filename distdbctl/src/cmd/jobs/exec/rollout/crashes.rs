@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use distdb_protocol::time::Time;
 
-use crate::support::rollout::records::{CrashCount, PrefixState};
+use crate::rollout::records::{CrashCount, PrefixState};
 
 /// Once the user's command has run for this long, `exec --rollout` no longer considers it to be in
 /// a crash loop.

@@ -20,9 +20,9 @@ use crate::cmd::jobs::exec::rollout::messages::{
 };
 use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
 use crate::error::{CliError, CliErrorCode};
-use crate::support::rollout::records::{CrashCount, PrefixState, ProcessReport, RolloutRecords};
-use crate::support::rollout::view::RolloutView;
-use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
+use crate::rollout::records::{CrashCount, PrefixState, ProcessReport, RolloutRecords};
+use crate::rollout::view::RolloutView;
+use crate::rollout::{LOCK_POLL, QUEUE_TIME};
 
 /// The lease TTL of the rollout's lock: long enough to outlast a failover of the cluster.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);

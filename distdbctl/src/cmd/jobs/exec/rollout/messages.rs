@@ -4,12 +4,12 @@ use distdb_protocol::identity::ClusterId;
 
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::records::{
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::records::{
     CrashCount, FORGOTTEN_REVISION, PrefixState, ProcessReport, RolloutRecords, StoredRecords,
 };
-use crate::support::rollout::source::RolloutSource;
-use crate::support::rollout::view::RolloutView;
+use crate::rollout::source::RolloutSource;
+use crate::rollout::view::RolloutView;
 
 #[derive(Debug)]
 pub(super) enum RolloutEvent {

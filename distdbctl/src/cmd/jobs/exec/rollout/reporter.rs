@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use crate::cmd::jobs::exec::rollout::messages::OwnReport;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::error::CliError;
+use crate::operands;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
-use crate::support::operands;
-use crate::support::rollout::records::{self, ProcessReport, RolloutRecord};
-use crate::support::rollout::{self, UNITS};
+use crate::rollout::records::{self, ProcessReport, RolloutRecord};
+use crate::rollout::{self, UNITS};
 
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);

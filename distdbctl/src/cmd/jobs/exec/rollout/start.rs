@@ -2,8 +2,8 @@
 //! [parent module](super).
 
 use crate::cmd::jobs::exec::command::usable;
-use crate::support::rollout::records::{CrashCount, PrefixState};
-use crate::support::rollout::view::RolloutView;
+use crate::rollout::records::{CrashCount, PrefixState};
+use crate::rollout::view::RolloutView;
 
 /// Chooses the settings with which `exec --rollout` first starts its command. Also returns a note
 /// for the user if the choice needs explaining, as when the newest settings are not used.

@@ -25,17 +25,17 @@ use serde::de::IgnoredAny;
 use crate::cmd::jobs::exec::rollout::machine::LOCK_TTL;
 use crate::cmd::jobs::exec::rollout::messages::{RolloutEvent, StoreReply, StoreRequest};
 use crate::cmd::jobs::exec::updates::RETRY_PAUSE;
+use crate::cmd::jobs::locking;
+use crate::cmd::jobs::locking::claim::PendingLock;
+use crate::connect::change_watcher::KeyChangeWatcher;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
+use crate::operands;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
 use crate::process::waiting;
-use crate::support::change_watcher::KeyChangeWatcher;
-use crate::support::locking;
-use crate::support::locking::claim::PendingLock;
-use crate::support::operands;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::records::{CrashCount, HostCrashes};
-use crate::support::rollout::store::RolloutStore;
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::records::{CrashCount, HostCrashes};
+use crate::rollout::store::RolloutStore;
 
 /// The capacity of each thread's event channel. A thread blocks while its channel is full.
 const EVENTS_MAX: usize = 2;

@@ -8,7 +8,7 @@ use crate::cmd::jobs::exec::rollout::machine::phases::{CommandPhase, TurnPhase};
 use crate::cmd::jobs::exec::rollout::machine::{LEAVE_MAX, RolloutMachine};
 use crate::cmd::jobs::exec::rollout::messages::RolloutAction;
 use crate::error::exit::CliExitCode;
-use crate::support::rollout::records::CrashCount;
+use crate::rollout::records::CrashCount;
 
 const OUT_OF_MEMORY: &str = "the kernel killed a process for lack of memory";
 

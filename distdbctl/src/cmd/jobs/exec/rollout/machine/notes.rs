@@ -7,7 +7,7 @@ use crate::cmd::jobs::exec::rollout::machine::RolloutMachine;
 use crate::cmd::jobs::exec::rollout::machine::phases::TurnPhase;
 use crate::cmd::jobs::exec::rollout::messages::{OwnReport, RolloutAction};
 use crate::error::CliError;
-use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord};
+use crate::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord};
 
 impl RolloutMachine {
     pub(super) fn report(&mut self) {

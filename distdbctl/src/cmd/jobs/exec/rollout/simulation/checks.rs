@@ -9,7 +9,7 @@ use distdb_protocol::time::Time;
 use crate::cmd::jobs::exec::rollout::messages::RolloutAction;
 use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
-use crate::support::rollout::records::{RolloutRecord, StoredRecords};
+use crate::rollout::records::{RolloutRecord, StoredRecords};
 
 /// How long a simulated process may take to report that new settings have failed, once it can reach
 /// the cluster. This leaves time to repeat a request that timed out.

@@ -10,7 +10,7 @@ use crate::cmd::jobs::exec::rollout::simulation::fleet::{
     KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine, UNIT_KILLED, WORKER_KILLED,
 };
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
-use crate::support::rollout::records::RolloutRecords;
+use crate::rollout::records::RolloutRecords;
 
 const MACHINES_MAX: usize = 20;
 

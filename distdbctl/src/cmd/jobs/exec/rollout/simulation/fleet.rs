@@ -20,9 +20,9 @@ use crate::cmd::jobs::exec::rollout::simulation::waiter::SimulatedWaiter;
 use crate::cmd::jobs::exec::rollout::start;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::progress::FINAL_POLL;
-use crate::support::rollout::records::CrashCount;
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::progress::FINAL_POLL;
+use crate::rollout::records::CrashCount;
 
 /// How long the simulated systemd waits before it restarts `exec` (`RestartSec=`).
 const RESTART_PAUSE: Duration = Duration::from_secs(5);

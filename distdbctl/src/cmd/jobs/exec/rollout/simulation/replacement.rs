@@ -4,7 +4,7 @@ use rand::RngExt;
 
 use crate::cmd::jobs::exec::rollout::simulation::fleet::{REPORT_TTL, SimulatedFleet};
 use crate::cmd::jobs::exec::rollout::simulation::store::{ModelSettings, ModelStore};
-use crate::support::rollout::records::StoredRecords;
+use crate::rollout::records::StoredRecords;
 
 impl SimulatedFleet {
     /// Replaces the simulated cluster with a freshly built one. It gets a random revision, and the

@@ -13,10 +13,10 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::time::Time;
 
 use crate::error::CliError;
-use crate::support::rollout::records::{
+use crate::rollout::records::{
     PrefixState, ProcessReport, RolloutRecord, RolloutRecords, StoredRecords, Written,
 };
-use crate::support::rollout::source::{LockStatus, RolloutSource};
+use crate::rollout::source::{LockStatus, RolloutSource};
 
 const PREFIX: &str = "app/";
 

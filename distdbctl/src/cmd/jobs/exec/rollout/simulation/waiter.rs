@@ -5,10 +5,10 @@ use std::time::Duration;
 use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
-use crate::support::rollout::QUEUE_TIME;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::progress::{ProgressTracker, RolloutProgress};
-use crate::support::rollout::records::ReportedHealth;
+use crate::rollout::QUEUE_TIME;
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::progress::{ProgressTracker, RolloutProgress};
+use crate::rollout::records::ReportedHealth;
 
 /// The value of `--timeout` for `wait rollout` in the simulation.
 const WAIT_MAX: Duration = Duration::from_secs(120);

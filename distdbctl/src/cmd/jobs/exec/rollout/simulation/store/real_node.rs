@@ -14,10 +14,10 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::connect::client::CliNodeClient;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::flags::GlobalFlags;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::support::rollout::records::ReportedHealth;
-use crate::support::rollout::store::RolloutStore;
+use crate::rollout::records::ReportedHealth;
+use crate::rollout::store::RolloutStore;
 
 #[test]
 fn the_model_store_answers_as_a_real_node_does() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use distdb_protocol::key::Key;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
+use crate::cmd::jobs::locking::held_lease::{self, HeldLease};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::StderrMessageStyle;
@@ -18,7 +19,6 @@ use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
-use crate::support::locking::held_lease::{self, HeldLease};
 
 const NOT_RENEWED: &str = "the lease could not be renewed in time";
 

@@ -9,8 +9,8 @@ use distdb_protocol::client::watch::{Changes, Event};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
+use crate::connect::key_snapshot::copy::KeyCopy;
 use crate::output::answer;
-use crate::support::key_snapshot::copy::KeyCopy;
 
 /// The size limit of the buffered watch events. Beyond it, all keys are read again instead, which
 /// costs little compared with so many changes.

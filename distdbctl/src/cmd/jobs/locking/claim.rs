@@ -8,14 +8,14 @@ use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lease;
 use distdb_protocol::key::Key;
 
+use crate::cmd::jobs::locking::held_lease::{self, HeldLease};
+use crate::cmd::jobs::locking::holder;
 use crate::connect::client::CliNodeClient;
 use crate::connect::client::fence::inherited_locks::LockLocation;
 use crate::error::CliError;
 use crate::output::CliOutputStreams;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::waiting;
-use crate::support::locking::held_lease::{self, HeldLease};
-use crate::support::locking::holder;
 
 /// How long to wait for a lock before telling the user who holds it.
 pub(crate) const NOTE_AFTER: Duration = Duration::from_millis(300);

@@ -22,16 +22,16 @@ use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::range_watch::Progressed;
 use distdb_protocol::ops::status::Hello;
 
+use crate::cmd::jobs::key_follower::change_log::ChangeLog;
+use crate::connect::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
 use crate::connect::client::CliNodeClient;
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
+use crate::connect::key_snapshot::copy::KeyCopy;
 use crate::error::CliError;
 use crate::flags::GlobalFlags;
+use crate::flags::job_flags::FirstReadFlags;
 use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
-use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
-use crate::support::job_flags::FirstReadFlags;
-use crate::support::key_follower::change_log::ChangeLog;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::support::key_snapshot::copy::KeyCopy;
 
 /// How often to ask a node that has lost contact with a majority of the cluster whether it has
 /// regained it.

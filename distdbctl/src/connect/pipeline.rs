@@ -29,10 +29,10 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode};
 
 use crate::connect::client::CliNodeClient;
 use crate::connect::client::session::pipelined::PipelinedSession;
+use crate::connect::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
-use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
 
 pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSource};
 

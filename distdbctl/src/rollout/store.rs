@@ -19,19 +19,19 @@ use distdb_protocol::ops::txn::Txn;
 use serde::de::IgnoredAny;
 
 use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::arguments;
+use crate::flags::job_flags::FirstReadFlags;
 use crate::formats::env_variables::EnvNamingFlags;
+use crate::operands;
 use crate::output::answer;
-use crate::support::job_flags::FirstReadFlags;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
-use crate::support::operands;
-use crate::support::rollout::records::{
+use crate::rollout::records::{
     self, CrashCount, HostCrashes, PrefixState, ProcessReport, RolloutRecord, RolloutRecords,
     StoredRecords, Written,
 };
-use crate::support::rollout::source::{LockStatus, RolloutSource};
-use crate::support::rollout::{self, UNITS};
+use crate::rollout::source::{LockStatus, RolloutSource};
+use crate::rollout::{self, UNITS};
 
 /// The timeout of the test requests that check the user's permissions for a rollout. It can be
 /// short, because a node denies a forbidden request at once, even without a majority.

@@ -3,9 +3,7 @@
 use distdb_protocol::identity::ClusterId;
 
 use crate::error::CliError;
-use crate::support::rollout::records::{
-    PrefixState, ProcessReport, RolloutRecord, StoredRecords, Written,
-};
+use crate::rollout::records::{PrefixState, ProcessReport, RolloutRecord, StoredRecords, Written};
 
 /// The reads that are needed to follow a rollout, served by a real cluster or by a simulated one. A
 /// read fails with the error `compacted` if its revision was compacted, or lost in a restore.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use distdb_protocol::ops::failure::ErrorCode;
 
 use crate::error::{CliError, CliErrorCode};
-use crate::support::rollout::records::{PrefixState, RolloutRecord};
-use crate::support::rollout::source::RolloutSource;
+use crate::rollout::records::{PrefixState, RolloutRecord};
+use crate::rollout::source::RolloutSource;
 
 /// How many past versions of a rollout's configuration are cached. Five can be needed at once: the
 /// last two that worked, the one being tested, the one that failed, and one that a lagging process

@@ -15,17 +15,17 @@ use distdb_protocol::ops::transaction::{
     Assign, Comparison, Step, StepDone, Transacted, Transaction,
 };
 
+use crate::cmd::prepared_request::PreparedRequest;
+use crate::cmd::printing::items::{self, cells};
+use crate::cmd::printing::truncation;
+use crate::cmd::undo_warning::{self, BulkDeletion};
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::words;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
-use crate::support::binary_keys::BinaryKeysFlag;
-use crate::support::prepared_request::PreparedRequest;
-use crate::support::printing::items::{self, cells};
-use crate::support::printing::truncation;
-use crate::support::undo_warning::{self, BulkDeletion};
 
 // The flags `--start` and `--end`, which limit a command to a range of keys.
 #[derive(Debug, Clone, Default, ClapArgs)]

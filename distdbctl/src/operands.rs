@@ -1,5 +1,7 @@
 //! Turns the values and prefixes on a command line into those of a request.
 
+pub(crate) mod flags;
+
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +14,7 @@ use distdb_protocol::value::Value;
 
 use crate::error::{CliError, LocalErrorCode};
 use crate::flags::arguments;
-use crate::support::flags::ValueSourceArgs;
+use crate::operands::flags::ValueSourceArgs;
 
 // A prefix that is required, as an operand or as a flag.
 #[derive(Debug, ClapArgs)]

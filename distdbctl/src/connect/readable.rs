@@ -51,7 +51,7 @@ pub(crate) fn note_if_partly_hidden(
     }
 }
 
-pub(super) fn is_denial(error: &CliError) -> bool {
+pub(crate) fn is_denial(error: &CliError) -> bool {
     error.code == CliErrorCode::Node(ErrorCode::Denied)
 }
 

@@ -16,14 +16,14 @@ use distdb_protocol::ops::reply::{Lease, Revoked, Unlocked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
 
+use crate::cmd::jobs::locking::claim::PendingLock;
+use crate::cmd::jobs::locking::holder;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::error::{CliError, CliErrorCode};
 use crate::output::CliOutputStreams;
 use crate::process::boottime::BootClockInstant;
 use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
-use crate::support::locking::claim::PendingLock;
-use crate::support::locking::holder;
 
 /// The minimum timeout for revoking a lease, which applies if the lease is about to expire or is
 /// presumed lost. It can be short, because a live node accepts a connection at once.

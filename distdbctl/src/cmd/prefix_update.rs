@@ -24,14 +24,15 @@ use distdb_protocol::ops::transaction::{
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
+use crate::cmd::printing::differences;
+use crate::connect::binary_keys;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
-use crate::support::printing::differences;
-use crate::support::rollout::halts;
-use crate::support::{binary_keys, operands};
+use crate::rollout::halts;
 
 /// How many requests for single keys are sent before their answers are read. Even with the longest
 /// keys, this many fit into a socket's buffer.

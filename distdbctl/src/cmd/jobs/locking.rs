@@ -21,6 +21,10 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::reply::Claimed;
 use nix::sys::signal::Signal;
 
+use crate::cmd::jobs::locking::claim::PendingLock;
+use crate::cmd::jobs::locking::held_lease::HeldLease;
+use crate::cmd::jobs::locking::stdin_hold::HoldingStdin;
+use crate::cmd::jobs::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::connect::client::CliNodeClient;
 use crate::connect::client::fence::inherited_locks::{self, LockLocation};
 use crate::error::exit::CliExitCode;
@@ -33,10 +37,6 @@ use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
-use crate::support::locking::claim::PendingLock;
-use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::stdin_hold::HoldingStdin;
-use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 
 /// A lock that this process holds, with its lease and its fencing token.
 pub(crate) struct AcquiredLock {

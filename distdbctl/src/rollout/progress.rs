@@ -13,11 +13,11 @@ use distdb_protocol::time::Time;
 use serde::Serialize;
 
 use crate::error::CliError;
-use crate::support::rollout::observer::RolloutObserver;
-use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord, Written};
-use crate::support::rollout::source::RolloutSource;
-use crate::support::rollout::view::{RecordSubject, RolloutView};
-use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
+use crate::rollout::observer::RolloutObserver;
+use crate::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord, Written};
+use crate::rollout::source::RolloutSource;
+use crate::rollout::view::{RecordSubject, RolloutView};
+use crate::rollout::{LOCK_POLL, QUEUE_TIME};
 
 /// How often a nearly complete rollout is polled: one that only waits for its lock to become free,
 /// or for processes to report their restart.

@@ -7,14 +7,14 @@ use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
+use crate::cmd::changed_field::{self, AnswerWithChanged, IfExistsFlag};
+use crate::cmd::undo_warning::{self, BulkDeletion};
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
+use crate::operands::flags::IdempotencyFlag;
 use crate::output::CliOutputStreams;
 use crate::output::answer::PrintableAnswer;
-use crate::support::changed_field::{self, AnswerWithChanged, IfExistsFlag};
-use crate::support::flags::IdempotencyFlag;
-use crate::support::undo_warning::{self, BulkDeletion};
 
 /// Turns a reply line into printable output.
 pub(crate) type ReplyDecoder =

@@ -13,8 +13,8 @@ use distdb_protocol::ops::request::{Call, Request};
 use crate::connect::client::{CliNodeClient, Deadline, decode};
 use crate::output::CliOutputStreams;
 use crate::output::quoting::quoted;
-use crate::support::rollout::records::{self, RolloutRecord, RolloutRecords};
-use crate::support::rollout::{self, ROLLOUTS, UNITS};
+use crate::rollout::records::{self, RolloutRecord, RolloutRecords};
+use crate::rollout::{self, ROLLOUTS, UNITS};
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 

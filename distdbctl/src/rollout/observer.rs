@@ -13,10 +13,10 @@ use distdb_protocol::identity::ClusterId;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
 use crate::error::CliError;
-use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, Written};
-use crate::support::rollout::source::{LockStatus, RolloutSource};
-use crate::support::rollout::state_cache::{COMPACTED, NamedState, StateCache};
-use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, Written};
+use crate::rollout::source::{LockStatus, RolloutSource};
+use crate::rollout::state_cache::{COMPACTED, NamedState, StateCache};
+use crate::rollout::view::{RecordSubject, RolloutView};
 
 /// The maximum number of attempts to read a rollout's status. The read is repeated if the cluster
 /// turns out to have been replaced, for example by a restore.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::CliError;
 use crate::output::quoting::quoted;
 use crate::output::{answer, escape};
-use crate::support::rollout;
+use crate::rollout;
 
 /// Stands in for a revision that has lost its meaning because the cluster was replaced, as by a
 /// restore. No real revision has this value.

@@ -2,8 +2,8 @@
 
 use distdb_protocol::identity::ClusterId;
 
-use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, StoredRecords};
-use crate::support::rollout::source::LockStatus;
+use crate::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, StoredRecords};
+use crate::rollout::source::LockStatus;
 
 /// Whether a rollout's `trying` or `failed` record is about the current version of the keys, or
 /// about an earlier one.

@@ -11,10 +11,10 @@ use distdb_protocol::ops::request::Call;
 use crate::connect::client::CliNodeClient;
 use crate::connect::client::fence::FencePlan;
 use crate::connect::client::session::pipelined::PipelinedSession;
-use crate::error::CliError;
-use crate::support::pipeline::source::{
+use crate::connect::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
 };
+use crate::error::CliError;
 
 /// An input line of a pipeline, as the thread that sends requests hands it to the thread that reads
 /// the replies.

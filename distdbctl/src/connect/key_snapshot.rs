@@ -19,16 +19,16 @@ use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::status::Hello;
 
+use crate::connect::binary_keys;
+use crate::connect::change_watcher::SELECTIONS_MAX;
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::key_snapshot::copy::KeyCopy;
+use crate::connect::key_snapshot::prefetch::KeyPrefetcher;
+use crate::connect::readable::{self, probe};
 use crate::error::{CliError, CliErrorCode};
+use crate::flags::job_flags::FirstReadFlags;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
-use crate::support::binary_keys;
-use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::job_flags::FirstReadFlags;
-use crate::support::key_snapshot::copy::KeyCopy;
-use crate::support::key_snapshot::prefetch::KeyPrefetcher;
-use crate::support::readable::{self, probe};
 
 /// Keys and their values, read on demand.
 ///

@@ -12,12 +12,13 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 
+use crate::cmd::prefix_update;
+use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
+use crate::connect::readable::is_denial;
 use crate::error::CliError;
 use crate::formats::excerpt;
 use crate::output::quoting::quoted;
-use crate::support::readable::is_denial;
-use crate::support::{binary_keys, prefix_update};
 
 /// Whether `prefix` ends in a letter or digit, and so may end in the middle of a name.
 pub(crate) fn lacks_separator(prefix: impl AsRef<[u8]>) -> bool {

@@ -13,9 +13,9 @@ use distdb_protocol::ops::keys::{Get, Moment, Read};
 use distdb_protocol::ops::reply::{self, Item, ReplyLine};
 use distdb_protocol::ops::request::Request;
 
+use crate::connect::change_watcher::SELECTIONS_MAX;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::CliError;
-use crate::support::change_watcher::SELECTIONS_MAX;
 
 /// The maximum number of requests in flight. Even with the longest keys they fit into a socket's
 /// buffer, so sending can't deadlock with a node that waits for us to read its replies.
