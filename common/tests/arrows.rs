@@ -156,7 +156,7 @@ fn only_the_template_compiler_uses_the_machinery_of_minijinja() {
         text.lines().any(|line| !line.trim_start().starts_with("//") && line.contains("machinery"))
     });
     assert!(!users.is_empty(), "no use was found");
-    users.retain(|file| !file.starts_with(root.join("jinja/compiler")));
+    users.retain(|file| !file.starts_with(root.join("template/compiler")));
     assert!(users.is_empty(), "{users:?} use minijinja::machinery");
 }
 

@@ -7,7 +7,7 @@
 //! ```text
 //! cli: the table of commands, the parser and the dispatch; help, completion and batches
 //! cmd: the commands, each with its flags
-//! jinja: the template engine of `render --jinja`, and the only user of MiniJinja's `machinery`
+//! template: the engine of `render --jinja`, and the only user of MiniJinja's `machinery`
 //! rollout: the keys of a rollout, and its progress
 //! connect: the client that the flags configure: sockets, ssh, sessions, pipelines and watches
 //! operands: values and prefixes on a command line, and the flags of the commands for keys
@@ -32,11 +32,11 @@ mod files;
 mod flags;
 mod formats;
 mod helper_processes;
-mod jinja;
 mod operands;
 mod output;
 mod process;
 mod rollout;
+mod template;
 
 use std::io::{IsTerminal, stderr, stdout};
 use std::process::ExitCode;

@@ -21,10 +21,10 @@ use crate::connect::change_watcher::ChangeWaitOutcome;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
-use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals::{self, UnixSignalReader};
+use crate::template::render_error::RenderError;
 
 pub(crate) use flags::RenderArgs;
 

@@ -11,9 +11,9 @@ use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::connect::change_watcher::ChangeWaitOutcome;
 use crate::error::CliError;
-use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
+use crate::template::render_error::RenderError;
 
 /// Follows the two inputs of `render`: the keys, and the template, which SIGHUP reloads.
 pub(super) struct RenderContent<'a> {

@@ -13,9 +13,9 @@ use crate::cmd::jobs::render::plain_template::PlainTemplate;
 use crate::connect::change_watcher::SELECTIONS_MAX;
 use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::error::{CliError, LocalErrorCode};
-use crate::jinja::JinjaTemplate;
-use crate::jinja::render_error::RenderError;
 use crate::output::CliOutputStreams;
+use crate::template::JinjaTemplate;
+use crate::template::render_error::RenderError;
 
 /// The size limit of a template. It catches a wrong file, or an endless one such as `/dev/zero`.
 const TEMPLATE_MIB_MAX: u64 = 64;

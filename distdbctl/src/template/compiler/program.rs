@@ -1,0 +1,236 @@
+//! A compiled template. MiniJinja has no hook for changing its operators, so their instructions are
+//! replaced after compiling.
+
+use std::collections::BTreeMap;
+
+use minijinja::machinery::{self, Instruction, Instructions};
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, Value};
+
+use crate::template::compiler::literals::ExtractedJinjaLiterals;
+use crate::template::compiler::original_code::OriginalCode;
+use crate::template::compiler::statements::JinjaStatementCompiler;
+use crate::template::operators::{
+    ARGUMENTS, CHAIN, CHAIN_EQUAL, CHAIN_IN, CHAINED, CONCAT, EAGER, EQUAL, FIELD, HELD, IN, INDEX,
+    ITERABLE, LIKE, MAP, NESTED, POWER, PRODUCT, REMAINDER, SLICE, SUM, TRUTH, UNCACHED, UNEQUAL,
+};
+use crate::template::{TemplateError, methods};
+
+/// The optional prefix of Ansible's built-in filters and tests.
+pub(crate) const COLLECTION: &str = "ansible.builtin.";
+
+pub(crate) struct CompiledTemplate<'a> {
+    main: Instructions<'a>,
+    blocks: BTreeMap<&'a str, Instructions<'a>>,
+}
+
+impl<'a> CompiledTemplate<'a> {
+    pub(crate) fn compile(
+        literals: &'a ExtractedJinjaLiterals,
+        syntax: &SyntaxConfig,
+    ) -> Result<Self, TemplateError> {
+        let mut compiler = JinjaStatementCompiler::new(&literals.source);
+        compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
+        let (mut main, mut blocks) = compiler.finish();
+        for code in blocks.values_mut().chain([&mut main]) {
+            resolve_names(code, literals);
+        }
+        Ok(Self { main, blocks })
+    }
+
+    /// Replaces the instructions that MiniJinja would evaluate differently from Jinja2.
+    pub(crate) fn adapted(mut self, literals: &ExtractedJinjaLiterals) -> Self {
+        for code in self.blocks.values_mut().chain([&mut self.main]) {
+            adapt(code, literals);
+        }
+        self
+    }
+
+    /// Returns all instructions, each with its line in the template.
+    pub(crate) fn instructions(&self) -> impl Iterator<Item = (&Instruction<'a>, usize)> {
+        [&self.main].into_iter().chain(self.blocks.values()).flat_map(|code| {
+            (0..).map_while(|at| Some((code.get(at)?, code.get_line(at).unwrap_or(1))))
+        })
+    }
+
+    /// Removes the run-time checks that distdb has added to each `a[b]` in the template.
+    ///
+    /// A failed template is run again in this form, to get a better error message. MiniJinja can
+    /// name the undefined value in its message only if no check stands between that value and the
+    /// lookup.
+    pub(crate) fn without_index_checks(mut self) -> Self {
+        for code in self.blocks.values_mut().chain([&mut self.main]) {
+            let mut at = 0;
+            while let Some(instruction) = code.get(at) {
+                let target = if let Instruction::Jump(to) = instruction {
+                    code.get(to.saturating_add(1))
+                } else {
+                    None
+                };
+                if matches!(target, Some(Instruction::ApplyFilter(INDEX, ..))) {
+                    *code.get_mut(at).expect("it was just read") = Instruction::GetItem;
+                }
+                at += 1;
+            }
+        }
+        self
+    }
+
+    pub(crate) fn run(&self, environment: &'a Environment<'a>) -> Result<String, Error> {
+        let mut text = String::new();
+        let main = &self.main;
+        let blocks = &self.blocks;
+        let context = Value::from(());
+        let mut output = machinery::make_string_output(&mut text);
+        machinery::eval(environment, main, context, blocks, &mut output, AutoEscape::None)?;
+        Ok(text)
+    }
+}
+
+/// Puts the literals back in place of their variables, and removes [`COLLECTION`] from the names of
+/// filters and tests.
+fn resolve_names(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
+    let mut at = 0;
+    while let Some(instruction) = code.get_mut(at) {
+        if let Instruction::ApplyFilter(name, ..) | Instruction::PerformTest(name, ..) = instruction
+        {
+            *name = name.trim_start_matches(COLLECTION);
+        } else if let Instruction::Lookup(name) = instruction
+            && let Some(value) = literals.value(name)
+        {
+            *instruction = Instruction::LoadConst(value.clone());
+        }
+        at += 1;
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
+    let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
+    let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
+    // End the compiled template with a jump past the end. The loop below appends run-time checks
+    // after this point, and execution must not fall through into them.
+    let end = code.add(Instruction::Jump(u32::MAX));
+    // Find out whether the template uses any filter that marks text as safe for HTML. In Jinja2,
+    // `safe_text + other` silently escapes `other`, so each `+` then needs a run-time check. Other
+    // templates skip that check if they add a literal, because it counts against their steps.
+    let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
+    let has_markup = literals
+        .arguments
+        .iter()
+        .any(|argument| argument.callee == "map" && marks(&argument.text))
+        || (0..end).any(
+            |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
+        );
+    let original = OriginalCode::new(code);
+    for at in 0..end {
+        let new = match original.instructions[at as usize] {
+            Instruction::Eq => filter(EQUAL),
+            Instruction::Ne => filter(UNEQUAL),
+            Instruction::Lt => test("<"),
+            Instruction::Lte => test("<="),
+            Instruction::Gt => test(">"),
+            Instruction::Gte => test(">="),
+            Instruction::In => filter(IN),
+            Instruction::StringConcat => filter(CONCAT),
+            Instruction::Rem => filter(REMAINDER),
+            Instruction::Add if !has_markup && original.has_literal_operand(at) => continue,
+            _ => match with_checks(&original, at) {
+                steps if steps.len() > 1 => detour(code, at, steps),
+                _ => continue,
+            },
+        };
+        *code.get_mut(at).expect("it is before the end") = new;
+    }
+}
+
+/// Returns the instructions to run instead of the one at `at`, which check the operands or results
+/// that MiniJinja would treat differently from Jinja2. If no check is needed, that is only the
+/// instruction itself.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
+    use Instruction::{DiscardTop, DupTop, JumpIfFalse, LoadConst, Not, Swap, UnpackList};
+    let old = code.instructions[at as usize].clone();
+    let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
+    let after = |check| vec![filter(check, 2), UnpackList(2), old.clone()];
+    match old {
+        // This instruction is the first comparison in a chain such as `a < b < c`. MiniJinja does
+        // not export the type of `operator`, so match on its `Debug` output.
+        Instruction::CompareAndPreserve(operator) => match &*format!("{operator:?}") {
+            "Eq" => vec![filter(CHAIN_EQUAL, 2), UnpackList(2)],
+            "Ne" => vec![filter(CHAIN_EQUAL, 2), UnpackList(2), Not],
+            "In" => vec![filter(CHAIN_IN, 2), UnpackList(2)],
+            "NotIn" => vec![filter(CHAIN_IN, 2), UnpackList(2), Not],
+            _ => after(CHAIN),
+        },
+        JumpIfFalse(_) | Not if !code.has_boolean_operand(at) => vec![filter(TRUTH, 1), old],
+        Instruction::JumpIfFalseOrPop(to) if !code.has_boolean_operand(at) => {
+            vec![DupTop, filter(TRUTH, 1), JumpIfFalse(to), DiscardTop]
+        }
+        Instruction::JumpIfTrueOrPop(to) if !code.has_boolean_operand(at) => {
+            vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to), DiscardTop]
+        }
+        Instruction::Add => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
+        Instruction::Mul if code.repeats_text(at) => after(PRODUCT),
+        Instruction::Mul => [after(PRODUCT), vec![filter(EAGER, 1)]].concat(),
+        Instruction::Pow => vec![old, filter(POWER, 1)],
+        Instruction::BuildMap(pairs) => {
+            vec![Instruction::BuildList(Some(2 * pairs)), filter(MAP, 1)]
+        }
+        Instruction::GetItem => {
+            let mut steps = Vec::new();
+            if !code.has_plain_index(at) {
+                steps.extend([LoadConst(code.purpose(at).into()), filter(INDEX, 3), UnpackList(2)]);
+            }
+            if code.may_chain(at) {
+                steps.extend([Swap, filter(CHAINED, 1), Swap]);
+            }
+            [steps, vec![old]].concat()
+        }
+        Instruction::GetAttr(name) => {
+            let mut steps = Vec::new();
+            if methods::may_hide_field(name) {
+                let purpose = LoadConst(code.purpose(at).into());
+                steps.extend([LoadConst(name.into()), purpose, filter(FIELD, 3)]);
+            }
+            if code.may_chain(at) {
+                steps.push(filter(CHAINED, 1));
+            }
+            [steps, vec![old]].concat()
+        }
+        Instruction::BuildList(Some(1..)) | Instruction::BuildTuple(_) => {
+            vec![old, filter(NESTED, 1)]
+        }
+        // The filter checks a copy, because returning a list would take steps for its items.
+        Instruction::SetAttr(_) if !code.assigns_sum(at) => {
+            vec![Swap, DupTop, filter(HELD, 1), DiscardTop, Swap, old]
+        }
+        // `loop.changed(...)` keeps its arguments, and compares them with the next ones.
+        Instruction::CallMethod("changed", count) => vec![
+            Instruction::BuildList(count.map(usize::from)),
+            filter(ARGUMENTS, 1),
+            Instruction::UnpackLists(1),
+            Instruction::CallMethod("changed", None),
+        ],
+        Instruction::Slice => {
+            // `EAGER` is last, because each filter that returns the copy takes steps for its items.
+            vec![filter(SLICE, 4), UnpackList(5), old, filter(LIKE, 2), filter(EAGER, 1)]
+        }
+        Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
+        _ => vec![old],
+    }
+}
+
+/// Replaces the one instruction at `at` by several `steps`, without shifting other instructions. It
+/// appends `steps` to the program, followed by a jump back to `at + 1`. Returns a jump to `steps`,
+/// which the caller must store at `at`.
+fn detour<'a>(
+    code: &mut Instructions<'a>,
+    at: u32,
+    steps: Vec<Instruction<'a>>,
+) -> Instruction<'a> {
+    let line = code.get_line(at).and_then(|line| line.try_into().ok()).unwrap_or(1);
+    let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
+    code.add(Instruction::Jump(at + 1));
+    Instruction::Jump(positions[0])
+}
