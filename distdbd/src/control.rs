@@ -9,6 +9,7 @@ pub(crate) mod agent_clients;
 pub(crate) mod clients;
 pub(crate) mod connection;
 pub(crate) mod limits;
+pub(crate) mod line_separators;
 pub(crate) mod metrics_port;
 mod reply_size;
 mod reply_writer;

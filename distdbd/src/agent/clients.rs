@@ -19,6 +19,7 @@ use crate::agent::link_state::{ClientAwaitingUplink, UplinkState};
 use crate::args::DaemonArgs;
 use crate::control::connection::parse;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
+use crate::control::line_separators::append_escaped;
 use crate::control::request_buffer::first_message;
 use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
@@ -101,7 +102,8 @@ async fn serve(
         };
         let header = Header::of(states.borrow().name.clone());
         let mut line = Vec::new();
-        ReplyLine::new(reply.id, header, reply.outcome).append_to(&mut line);
+        let answer = ReplyLine::new(reply.id, header, reply.outcome);
+        append_escaped(&mut line, |line| answer.append_to(line));
         line.push(b'\n');
         client.socket.write_all(&line).await?;
         let Some(length) = reply.length else { return Ok(()) };

@@ -13,6 +13,7 @@ use distdb_protocol::ops::{Id, frame};
 use tokio::sync::mpsc;
 
 use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::line_separators::append_escaped;
 use crate::control::transport::ClientWriteHalf;
 
 /// Replies to a client are batched up to about this size for one write to its socket.
@@ -118,6 +119,7 @@ impl EncodedReplyLines {
 
     #[inline]
     fn encode(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let write = |bytes: &mut Vec<u8>| append_escaped(bytes, write);
         if self.has_frames { frame::append(&mut self.bytes, write) } else { write(&mut self.bytes) }
     }
 
