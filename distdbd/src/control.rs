@@ -1,8 +1,8 @@
 //! The control socket: accepts clients, and serves their connections.
 //!
 //! ```text
-//!  listener ──▶ connection.rs: reader ── lines ──▶ ClientInput ──▶ driver
-//!             reply_writer.rs: socket ◀── EncodedReplyLines ◀───── ConnectedClients
+//!  listener ──▶ reactor.rs ──▶ connection.rs: reader ──▶ ClientInput ──▶ driver
+//!               reply_writer.rs: socket ◀── EncodedReplyLines ◀──────── ConnectedClients
 //! ```
 
 pub(crate) mod agent_clients;
@@ -11,6 +11,7 @@ pub(crate) mod connection;
 pub(crate) mod limits;
 pub(crate) mod line_separators;
 pub(crate) mod metrics_port;
+pub(crate) mod reactor;
 mod reply_size;
 mod reply_writer;
 pub(crate) mod request_buffer;
@@ -38,7 +39,9 @@ use tokio_util::task::TaskTracker;
 use crate::control::clients::ClientConnection;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
+use crate::control::reactor::SocketReactor;
 use crate::control::socket::ControlListener;
+use crate::control::transport::ClientTransport;
 use crate::control::user_lookup::UnixPeerCredentials;
 
 /// The capacity of the channel from clients to the driver. While it is full, connections are not
@@ -78,9 +81,10 @@ impl ClientInput {
     }
 }
 
-/// Accepts clients on the control socket, and starts the tasks of each connection.
+/// Accepts clients on the control socket, and starts to serve each.
 pub(crate) struct ClientAcceptor {
     pub(crate) listener: ControlListener,
+    pub(crate) reactor: Arc<SocketReactor>,
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
     pub(crate) budget: Arc<ClientMemoryBudget>,
@@ -115,17 +119,11 @@ impl ClientAcceptor {
         let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
             return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };
+        let transport = ClientTransport::Socket(Arc::new(self.reactor.add(stream, connection)?));
         let node = self.node.clone();
         let inputs = self.inputs.clone();
-        tokio::spawn(connection::serve(
-            transport::split_socket(stream),
-            peer,
-            flow,
-            connection,
-            node,
-            inputs,
-            &self.writers,
-        ));
+        let writers = self.writers.clone();
+        tokio::spawn(connection::serve(transport, peer, flow, connection, node, inputs, writers));
         Ok(())
     }
 }

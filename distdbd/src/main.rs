@@ -67,6 +67,7 @@ use crate::connect::rebind::PeerPortRebinder;
 use crate::control::agent_clients::AgentClientAcceptor;
 use crate::control::clients::ConnectedClients;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
+use crate::control::reactor::SocketReactor;
 use crate::control::socket::{self, ControlListener, ControlSocket, SocketPermissions};
 use crate::control::{ClientAcceptor, ClientInput, metrics_port};
 use crate::directories::SocketDir;
@@ -326,7 +327,7 @@ async fn serve(
     secret_file::follow(args.secret_file.clone(), &seeds, &shared);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
-    let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
+    let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients)?;
     let (host, registry) = MemberSideAgentServer::new(relayed.clone(), shared.clone());
     tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
     let driver = Driver {
@@ -399,12 +400,14 @@ fn serve_clients(
     listener: ControlListener,
     inputs: &mpsc::Sender<ClientInput>,
     clients_max: usize,
-) -> (ConnectedClients, AgentClientAcceptor) {
+) -> Result<(ConnectedClients, AgentClientAcceptor), DaemonError> {
+    let reactor = SocketReactor::start().context("can't poll the clients' sockets");
     let writers = TaskTracker::new();
     let budget = ClientMemoryBudget::of_daemon(clients_max, args);
     let budget = Arc::new(budget);
     let control = ClientAcceptor {
         listener,
+        reactor: reactor.map_err(DaemonError::Broken)?,
         node: args.node.clone(),
         inputs: inputs.clone(),
         budget: Arc::clone(&budget),
@@ -413,10 +416,8 @@ fn serve_clients(
     tokio::spawn(control.accept());
     let clients =
         ConnectedClients::new(Arc::clone(&budget), RequestMetrics::new(args.slow_request));
-    (
-        clients,
-        AgentClientAcceptor { node: args.node.clone(), inputs: inputs.clone(), budget, writers },
-    )
+    let node = args.node.clone();
+    Ok((clients, AgentClientAcceptor { node, inputs: inputs.clone(), budget, writers }))
 }
 
 /// Runs the driver and the dialler until the node stops, or its request to join is denied.

@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
 use crate::control::served_stream::ServedStream;
-use crate::control::transport::split_stream;
+use crate::control::transport::ClientTransport;
 use crate::control::user_lookup::UnixPeerCredentials;
 use crate::control::{ClientInput, connection, too_many};
 
@@ -140,10 +140,10 @@ impl AgentClientAcceptor {
         let refusal = || too_many(&budget, self.node.clone());
         let permits = self.permit(agent).zip(ClientFlowControl::of_agent(&budget, agent));
         let (permit, flow) = permits.ok_or_else(refusal)?;
-        let halves = split_stream(stream);
+        let transport = ClientTransport::Stream(Arc::clone(stream));
         let peer = UnixPeerCredentials::claimed(uid);
         let number = CONNECTION.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(connection::serve(halves, peer, flow, number, node, inputs, &writers));
+        tokio::spawn(connection::serve(transport, peer, flow, number, node, inputs, writers));
         Ok(permit)
     }
 }

@@ -65,11 +65,13 @@ pub(crate) struct ClientConnection {
     lines: VecDeque<OutgoingReplyLine>,
     /// The approximate size of `lines`.
     bytes: usize,
-    /// The unanswered requests, by sequence number.
-    waiting: BTreeMap<u64, UnansweredRequest>,
+    /// The unanswered requests, by sequence number. They are boxed, because a node of the map has
+    /// space for eleven, and most connections have one.
+    waiting: BTreeMap<u64, Box<UnansweredRequest>>,
     /// The answered requests whose last lines are still in `lines`. They keep their permits until
     /// those lines are sent.
-    answered: Vec<UnansweredRequest>,
+    #[expect(clippy::vec_box, reason = "the boxes come from `waiting`")]
+    answered: Vec<Box<UnansweredRequest>>,
     /// The number of watches among the waiting requests.
     watches: usize,
     /// Whether the client's latest request was a watch or a wait. If so, the end of that request
@@ -203,7 +205,7 @@ impl ConnectedClients {
             resume: 0,
             taken,
         };
-        client.waiting.insert(request.sequence, waiting);
+        client.waiting.insert(request.sequence, Box::new(waiting));
         client.is_listening = stopwatch.is_none();
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
@@ -511,7 +513,13 @@ impl ClientConnection {
             return;
         }
         self.bytes = 0;
-        for answered in self.answered.drain(..) {
+        // Among many connections, a kept buffer has left the CPU's cache by its next use, whereas
+        // the allocator hands out memory that was just freed.
+        if self.waiting.is_empty() {
+            self.lines = VecDeque::new();
+            self.waiting.clear();
+        }
+        for answered in std::mem::take(&mut self.answered) {
             self.flow.request_bytes.give_back(answered.taken.bytes);
             if let Some(is_local) = answered.long_reply {
                 self.flow.on_long_reply(is_local);

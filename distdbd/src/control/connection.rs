@@ -1,9 +1,13 @@
-//! A client's connection: one task reads its lines, and another writes what the driver could not
-//! write at once.
+//! Reads the requests of a client's connection, and admits each under the limits.
+//!
+//! The reader of a local client runs in the reactor's task. It gets a task of its own only while it
+//! has to wait: for the rest of a line, at a limit, or for its turn.
 
-use std::pin::pin;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use common::step::RequestId;
@@ -25,9 +29,10 @@ use crate::control::limits::memory_budget::{
     REQUEST_BYTES, RequestPermits, unless_permit_is_needed,
 };
 use crate::control::limits::user_share::UserQuotaPermit;
+use crate::control::reactor::ClientSocket;
 use crate::control::reply_writer::ReplySender;
 use crate::control::request_buffer::{RequestBuffer, first_message};
-use crate::control::transport::{ClientReadHalf, ClientWriteHalf};
+use crate::control::transport::ClientTransport;
 use crate::control::user_lookup::UnixPeerCredentials;
 
 /// How long a request may wait for free memory, or for a slot among the open requests. After that,
@@ -39,56 +44,33 @@ const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a client until it disconnects. A panic ends only this connection.
-pub(super) fn serve(
-    (read_half, write_half): (ClientReadHalf, ClientWriteHalf),
+pub(super) async fn serve(
+    stream: ClientTransport,
     peer: UnixPeerCredentials,
     flow: Arc<ClientFlowControl>,
     connection: u64,
     node: NodeName,
     inputs: mpsc::Sender<ClientInput>,
-    tasks: &TaskTracker,
-) -> impl Future<Output = ()> + use<> {
-    let credentials = Some(peer.credentials);
+    writers: TaskTracker,
+) {
+    let credentials = peer.credentials;
     tracing::debug!(connection, ?credentials, "client connected");
-    let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
-    let tasks = tasks.clone();
-    async move {
-        let user = match &flow.agent {
-            Some(agent) => agent.user(peer.credentials.uid),
-            None => flow.share.names.of_client(peer, node.clone()).await,
-        };
-        let known = credentials.map(|credentials| (credentials, Arc::clone(&user)));
-        let client = ClientConnection::new(reply_sender.clone(), Arc::clone(&flow), known);
-        if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
-            return; // The process ends.
-        }
-        tasks.spawn(writer.run());
-        let reader = RequestReader {
-            stream: read_half,
-            connection,
-            node,
-            sequence: 0,
-            reply_sender,
-            inputs: inputs.clone(),
-            flow: Arc::clone(&flow),
-            user,
-        };
-        let broken = flow.broken.clone();
-        let reading = tokio::spawn(async move {
-            tokio::select! {
-                () = broken.cancelled() => {}
-                () = reader.run() => {}
-            }
-        });
-        if let Err(error) = reading.await {
-            tracing::error!(connection, %error, "a connection failed");
-        }
-        let _ = inputs.send(ClientInput::Closed { connection }).await;
+    let reply_sender = ReplySender::new(stream.clone(), Arc::clone(&flow), writers);
+    let user = match &flow.agent {
+        Some(agent) => agent.user(credentials.uid),
+        None => flow.share.names.of_client(peer, node.clone()).await,
+    };
+    let known = Some((credentials, Arc::clone(&user)));
+    let client = ClientConnection::new(reply_sender.clone(), Arc::clone(&flow), known);
+    if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
+        return; // The process ends.
     }
+    let sequence = 0;
+    RequestReader { stream, connection, node, sequence, reply_sender, inputs, flow, user }.resume();
 }
 
 struct RequestReader {
-    stream: ClientReadHalf,
+    stream: ClientTransport,
     connection: u64,
     node: NodeName,
     sequence: u64,
@@ -102,6 +84,8 @@ struct RequestReader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadLoopAction {
     Read,
+    /// All input is handled. Wait for more, without a buffer.
+    Idle,
     /// The client has finished sending.
     Finish,
     /// Stop reading, send the remaining answers, and close the connection.
@@ -114,24 +98,67 @@ enum ReadLoopAction {
 }
 
 impl RequestReader {
-    async fn run(mut self) {
-        // The steps after `read_lines` may wait long for the client. The request buffer is local to
-        // `read_lines`, so its memory is already freed by then.
-        match self.read_lines().await {
-            ReadLoopAction::Read | ReadLoopAction::Leave => {}
-            ReadLoopAction::Finish => self.finish().await,
-            ReadLoopAction::Close => self.close().await,
-            ReadLoopAction::RefuseSlowRequest => self.refuse_slow_request().await,
+    /// Handles the waiting input at once, and continues in a new task if it has to wait.
+    fn resume(self) {
+        let mut serving = Box::pin(self.serve_input());
+        if serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            tokio::spawn(serving);
         }
     }
 
-    /// Reads and handles requests until the client stops sending, or the connection must be closed.
+    /// Reads requests, and then either leaves the idle socket to the reactor, or reports the end of
+    /// the connection to the driver.
+    async fn serve_input(mut self) {
+        let connection = self.connection;
+        let flow = Arc::clone(&self.flow);
+        let idle_socket = tokio::select! {
+            biased;
+            ended = async { catch_panic(pin!(self.run())).await } => ended.unwrap_or_else(|_| {
+                tracing::error!(connection, "a connection failed");
+                None
+            }),
+            // Inside a block, so that the token is looked at only if the reader has to wait.
+            () = async { flow.broken.cancelled().await } => None,
+        };
+        match idle_socket {
+            // Whoever cancels `broken` also closes the socket's input, which resumes the reader.
+            Some(socket) => socket.on_readable(|| self.resume()),
+            None => drop(self.inputs.send(ClientInput::Closed { connection }).await),
+        }
+    }
+
+    /// Reads requests until the connection ends, or until its socket is idle, which it returns.
+    async fn run(&mut self) -> Option<Arc<ClientSocket>> {
+        // The steps after `read_lines` may wait long for the client. The request buffer is local to
+        // `read_lines`, so its memory is already freed by then.
+        loop {
+            match self.read_lines().await {
+                ReadLoopAction::Idle => match &self.stream {
+                    ClientTransport::Socket(socket) => return Some(Arc::clone(socket)),
+                    ClientTransport::Stream(stream) => {
+                        stream.readable().await;
+                        continue;
+                    }
+                },
+                ReadLoopAction::Read | ReadLoopAction::Leave => {}
+                ReadLoopAction::Finish => self.finish().await,
+                ReadLoopAction::Close => self.close().await,
+                ReadLoopAction::RefuseSlowRequest => self.refuse_slow_request().await,
+            }
+            return None;
+        }
+    }
+
+    /// Reads and handles requests until none is waiting, or the connection must be closed.
     async fn read_lines(&mut self) -> ReadLoopAction {
         let mut incoming = RequestBuffer::default();
         loop {
             let next = self.handle_lines(&mut incoming).await;
             if next != ReadLoopAction::Read {
                 return next;
+            }
+            if incoming.bytes.is_empty() && !self.stream.is_readable() {
+                return ReadLoopAction::Idle;
             }
             incoming.make_space(&self.flow.share, self.flow.agent.is_some()).await;
             let RequestBuffer { bytes, permit, .. } = &mut incoming;
@@ -370,6 +397,16 @@ impl RequestReader {
             tracing::warn!(self.connection, %error, "can't close a connection");
         }
     }
+}
+
+/// Runs `future`, and returns its panic as an error. Otherwise a reader that panics would end the
+/// reactor's task, on which all connections depend.
+async fn catch_panic<T>(mut future: Pin<&mut impl Future<Output = T>>) -> std::thread::Result<T> {
+    std::future::poll_fn(|context| {
+        let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
+        polled.map_or_else(|panic| Poll::Ready(Err(panic)), |poll| poll.map(Ok))
+    })
+    .await
 }
 
 pub(crate) fn parse(message: &[u8]) -> Result<Box<Call>, Box<LineError>> {

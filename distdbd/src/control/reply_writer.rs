@@ -1,20 +1,22 @@
 //! Writes replies and watch lines to a client. Once for each commit, the driver itself writes as
 //! much as the socket accepts. The rest goes into a queue, which a task writes as the client reads.
+//! That task exists only while the queue is not empty.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::reply::{Header, Reply, ReplyLine};
 use distdb_protocol::ops::watching::{Events, WatchLine};
 use distdb_protocol::ops::{Id, frame};
-use tokio::sync::mpsc;
+use tokio_util::task::TaskTracker;
 
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::line_separators::append_escaped;
-use crate::control::transport::ClientWriteHalf;
+use crate::control::transport::ClientTransport;
 
 /// Replies to a client are batched up to about this size for one write to its socket.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -208,21 +210,21 @@ impl QueuedReplyLines {
 /// The driver's handle for sending lines to a client.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplySender {
-    stream: Arc<ClientWriteHalf>,
-    queue: mpsc::UnboundedSender<QueuedReplyLines>,
+    stream: ClientTransport,
     flow: Arc<ClientFlowControl>,
+    writer: Arc<ReplyWriter>,
 }
 
 impl ReplySender {
-    /// Creates the sender, and the writer that empties its queue. The caller must run the writer.
+    /// Creates the sender. The tasks that write its queue are started in `tasks`.
     pub(super) fn new(
-        stream: ClientWriteHalf,
+        stream: ClientTransport,
         flow: Arc<ClientFlowControl>,
-    ) -> (Self, ReplyWriter) {
-        let stream = Arc::new(stream);
-        let (queue, lines) = mpsc::unbounded_channel();
-        let writer = ReplyWriter { stream: Arc::clone(&stream), flow: Arc::clone(&flow), lines };
-        (Self { stream, queue, flow }, writer)
+        tasks: TaskTracker,
+    ) -> Self {
+        let queue = Mutex::default();
+        let writer = ReplyWriter { stream: stream.clone(), flow: Arc::clone(&flow), tasks, queue };
+        Self { stream, flow, writer: Arc::new(writer) }
     }
 
     /// Encodes a line, and queues it.
@@ -263,9 +265,7 @@ impl ReplySender {
             self.flow.note_read();
         }
         self.flow.unread.add(queued.bytes());
-        // Ignore a send error: it means that the connection's writer task has ended. The reader
-        // task then reports the closed connection to the event loop.
-        let _ = self.queue.send(queued);
+        self.writer.add(queued);
     }
 
     /// Sends the messages in `lines` to the client, in three stages. It writes as many as the
@@ -307,31 +307,37 @@ impl ReplySender {
     }
 
     /// Closes the connection at once, and discards the lines that were not written.
-    pub(super) fn end(&self) -> std::io::Result<()> {
+    pub(super) fn end(&self) -> io::Result<()> {
         self.stream.close()
     }
 }
 
-/// The task that writes a connection's queued lines as the client reads.
-pub(super) struct ReplyWriter {
-    stream: Arc<ClientWriteHalf>,
+/// Writes a connection's queued lines as the client reads. When it is dropped, the client reads the
+/// end of the stream.
+#[derive(Debug)]
+struct ReplyWriter {
+    stream: ClientTransport,
     flow: Arc<ClientFlowControl>,
-    lines: mpsc::UnboundedReceiver<QueuedReplyLines>,
+    tasks: TaskTracker,
+    /// `Some` from the start of a writing task until it has written everything. It stays `Some` if
+    /// the client has disconnected.
+    queue: Mutex<Option<VecDeque<QueuedReplyLines>>>,
 }
 
 impl ReplyWriter {
-    /// Writes until all [`ReplySender`]s of the connection are dropped, or the client disconnects.
-    pub(super) async fn run(mut self) {
-        let mut rest = None;
-        while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
-            let mut buffer = EncodedReplyLines::new(&self.flow);
-            rest = buffer.append_queued(first);
-            while !buffer.is_full() {
-                let Ok(next) = self.lines.try_recv() else { break };
-                rest = buffer.append_queued(next);
-            }
+    fn add(self: &Arc<Self>, lines: QueuedReplyLines) {
+        let was_idle = self.queue().is_none();
+        self.queue().get_or_insert_default().push_back(lines);
+        if was_idle {
+            self.tasks.spawn(Arc::clone(self).run());
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        while let Some(buffer) = self.take_lines() {
             if self.write(buffer.unsent()).await.is_err() {
                 self.flow.broken.cancel();
+                let _ = self.stream.close(); // If this fails, it is closed already.
                 return;
             }
             self.flow.unread.give_back(buffer.unread);
@@ -339,19 +345,50 @@ impl ReplyWriter {
         }
     }
 
-    async fn write(&self, mut bytes: &[u8]) -> std::io::Result<()> {
+    /// Takes the lines for one write from the queue. Returns `None` if the writing task must end.
+    fn take_lines(&self) -> Option<EncodedReplyLines> {
+        let mut queue = self.queue();
+        queue.take_if(|lines| lines.is_empty());
+        let lines = queue.as_mut()?;
+        let mut buffer = EncodedReplyLines::new(&self.flow);
+        while !buffer.is_full()
+            && let Some(next) = lines.pop_front()
+        {
+            if let Some(rest) = buffer.append_queued(next) {
+                lines.push_front(rest);
+            }
+        }
+        Some(buffer)
+    }
+
+    async fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            self.stream.writable().await?;
+            tokio::task::coop::consume_budget().await;
             match self.stream.try_write(bytes) {
                 Ok(sent) => {
                     bytes = &bytes[sent..];
                     self.flow.note_read();
                 }
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.stream.writable().await?
+                }
                 Err(error) => return Err(error),
             }
         }
         Ok(())
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Option<VecDeque<QueuedReplyLines>>> {
+        self.queue.lock().expect("no holder panics")
+    }
+}
+
+impl Drop for ReplyWriter {
+    fn drop(&mut self) {
+        // A socket is closed with its last reference.
+        if let ClientTransport::Stream(stream) = &self.stream {
+            stream.close();
+        }
     }
 }
 
@@ -363,7 +400,6 @@ mod tests {
 
     use super::*;
     use crate::control::limits::memory_budget::ClientMemoryBudget;
-    use crate::control::transport::split_socket;
 
     const LINE_BYTES: usize = 300;
 
@@ -410,14 +446,14 @@ mod tests {
         const LINES: usize = 20_000;
         const REPLIES: usize = LINES / 5;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
-        let (_read_half, write_half) = split_socket(ours);
+        let transport = ClientTransport::of_socket(ours);
         let flow =
             ClientFlowControl::new(&Arc::new(ClientMemoryBudget::new(1)), 0).expect("a permit");
         flow.outstanding.store(REPLIES, Ordering::Relaxed);
         flow.watch_lines.store(LINES - REPLIES, Ordering::Relaxed);
         flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);
-        let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
-        let writing = tokio::spawn(writer.run());
+        let writers = TaskTracker::new();
+        let reply_sender = ReplySender::new(transport, Arc::clone(&flow), writers.clone());
         let mut buffer = EncodedReplyLines::default();
         for first in (0..LINES as u64).step_by(400) {
             reply_sender.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
@@ -431,7 +467,8 @@ mod tests {
             assert!(line.starts_with(&format!("{{\"id\":{expected},")), "{line}");
         }
         assert_eq!(lines.next_line().await.expect("sound"), None);
-        writing.await.expect("no panic");
+        writers.close();
+        writers.wait().await;
         let counters = [&flow.outstanding, &flow.watch_lines, &flow.watch_bytes];
         assert_eq!(counters.map(|counter| counter.load(Ordering::Relaxed)), [0; 3]);
         assert_eq!(flow.unread.bytes(), 0);

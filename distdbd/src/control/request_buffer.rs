@@ -6,9 +6,8 @@ use distdb_protocol::sizes::LINE_BYTES_MAX;
 use crate::control::limits::memory_budget::LargeRequestPermit;
 use crate::control::limits::user_share::PerUserLimits;
 
-/// The initial size of a connection's request buffer. Even an idle connection takes this much
-/// memory.
-const FIRST_BYTES: usize = 1024;
+/// The size of a buffer for a large frame exceeds that of the frame by this much.
+const FRAME_MARGIN_BYTES: usize = 1024;
 
 /// A request line above this size is buffered only with a [`LargeRequestPermit`], which limits how
 /// many clients can send large requests at once.
@@ -53,7 +52,7 @@ impl RequestBuffer {
             // much of the next request. The connection would then have to keep its `permit`, which
             // other clients need for their large requests.
             *is_sized = true;
-            return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
+            return bytes.reserve_exact(length + FRAME_MARGIN_BYTES - bytes.len());
         }
         if bytes.len() < bytes.capacity() {
             return;
@@ -61,8 +60,8 @@ impl RequestBuffer {
         if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
             *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
         }
-        let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
-        bytes.reserve_exact(more);
+        let capacity = if permit.is_some() { 2 * bytes.len() } else { SHORT_LINE_BYTES };
+        bytes.reserve_exact(capacity.min(LINE_BYTES_MAX + 1) - bytes.len());
     }
 }
 

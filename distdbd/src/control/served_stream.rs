@@ -34,22 +34,24 @@ impl ServedStream {
         Self { stream: Arc::new(stream), outbox: Mutex::default(), has_work: Notify::new() }
     }
 
-    /// Reads into the spare capacity of `buffer`. Returns the number of bytes, or 0 at the end of
-    /// the stream. Cancelling the call loses no data.
-    pub(crate) async fn read(&self, buffer: &mut Vec<u8>) -> usize {
-        loop {
-            if let Some(count) = self.try_read(buffer) {
-                return count;
-            }
+    /// Whether input is waiting, or has ended.
+    pub(crate) fn is_readable(&self) -> bool {
+        let (bytes, is_finished) = &*self.stream.inbox();
+        !bytes.is_empty() || *is_finished
+    }
+
+    /// Waits until input has arrived, or has ended.
+    pub(crate) async fn readable(&self) {
+        while !self.is_readable() {
             self.stream.arrived.notified().await;
         }
     }
 
-    fn try_read(&self, buffer: &mut Vec<u8>) -> Option<usize> {
+    /// Reads into the spare capacity of `buffer`. Returns the number of bytes, or 0 at the end of
+    /// the stream. Cancelling the call loses no data.
+    pub(crate) async fn read(&self, buffer: &mut Vec<u8>) -> usize {
+        self.readable().await;
         let (bytes, is_finished) = &mut *self.stream.inbox();
-        if bytes.is_empty() {
-            return is_finished.then_some(0);
-        }
         buffer.reserve(1);
         let count = bytes.len().min(buffer.capacity() - buffer.len());
         buffer.extend_from_slice(&bytes[..count]);
@@ -60,7 +62,7 @@ impl ServedStream {
         if !*is_finished {
             self.add_credit(count);
         }
-        Some(count)
+        count
     }
 
     fn add_credit(&self, count: usize) {

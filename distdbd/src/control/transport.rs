@@ -2,45 +2,32 @@
 //! relays.
 
 use std::io;
-use std::os::fd::AsRawFd;
+use std::net::Shutdown;
 use std::sync::Arc;
 
-use nix::sys::socket::{Shutdown, shutdown};
-use tokio::io::{AsyncReadExt, Interest};
-use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-
+use crate::control::reactor::ClientSocket;
 use crate::control::served_stream::ServedStream;
-use crate::control::socket::{HANGUP_POLL, hangup};
+use crate::control::socket::HANGUP_POLL;
 
-#[derive(Debug)]
-pub(super) enum ClientReadHalf {
-    Socket(OwnedReadHalf),
+#[derive(Debug, Clone)]
+pub(super) enum ClientTransport {
+    Socket(Arc<ClientSocket>),
     Stream(Arc<ServedStream>),
 }
 
-/// The half of a connection that writes to the client. When it is dropped, the client reads the end
-/// of the stream.
-#[derive(Debug)]
-pub(super) enum ClientWriteHalf {
-    Socket(OwnedWriteHalf),
-    Stream(Arc<ServedStream>),
-}
-
-pub(super) fn split_socket(socket: UnixStream) -> (ClientReadHalf, ClientWriteHalf) {
-    let (read_half, write_half) = socket.into_split();
-    (ClientReadHalf::Socket(read_half), ClientWriteHalf::Socket(write_half))
-}
-
-pub(super) fn split_stream(stream: &Arc<ServedStream>) -> (ClientReadHalf, ClientWriteHalf) {
-    (ClientReadHalf::Stream(Arc::clone(stream)), ClientWriteHalf::Stream(Arc::clone(stream)))
-}
-
-impl ClientReadHalf {
-    /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the client's input.
-    pub(super) async fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+impl ClientTransport {
+    /// Whether input may be waiting, or has ended.
+    pub(super) fn is_readable(&self) -> bool {
         match self {
-            Self::Socket(socket) => socket.read_buf(buffer).await,
+            Self::Socket(socket) => socket.is_readable(),
+            Self::Stream(stream) => stream.is_readable(),
+        }
+    }
+
+    /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the client's input.
+    pub(super) async fn read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        match self {
+            Self::Socket(socket) => socket.read(buffer).await,
             Self::Stream(stream) => Ok(stream.read(buffer).await),
         }
     }
@@ -51,9 +38,9 @@ impl ClientReadHalf {
     pub(super) async fn hangup(&self) {
         match self {
             Self::Socket(socket) => {
-                let _ = socket.ready(Interest::PRIORITY).await;
+                socket.input_ended().await;
                 tokio::time::sleep(HANGUP_POLL).await;
-                hangup(socket.as_ref()).await;
+                socket.closed().await;
             }
             Self::Stream(stream) => {
                 stream.closed().await;
@@ -61,9 +48,7 @@ impl ClientReadHalf {
             }
         }
     }
-}
 
-impl ClientWriteHalf {
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Socket(socket) => socket.try_write(bytes),
@@ -82,7 +67,7 @@ impl ClientWriteHalf {
     /// Accepts no further bytes from the client. The bytes that it has sent can still be read.
     pub(super) fn close_input(&self) -> io::Result<()> {
         match self {
-            Self::Socket(socket) => shutdown(socket.as_ref().as_raw_fd(), Shutdown::Read)?,
+            Self::Socket(socket) => socket.shutdown(Shutdown::Read)?,
             Self::Stream(stream) => stream.close_input(),
         }
         Ok(())
@@ -91,17 +76,16 @@ impl ClientWriteHalf {
     /// Closes both directions.
     pub(super) fn close(&self) -> io::Result<()> {
         match self {
-            Self::Socket(socket) => shutdown(socket.as_ref().as_raw_fd(), Shutdown::Both)?,
+            Self::Socket(socket) => socket.shutdown(Shutdown::Both)?,
             Self::Stream(stream) => stream.close(),
         }
         Ok(())
     }
-}
 
-impl Drop for ClientWriteHalf {
-    fn drop(&mut self) {
-        if let Self::Stream(stream) = self {
-            stream.close();
-        }
+    /// Serves `socket` with a reactor of its own.
+    #[cfg(test)]
+    pub(super) fn of_socket(socket: tokio::net::UnixStream) -> Self {
+        let reactor = crate::control::reactor::SocketReactor::start().expect("a reactor");
+        Self::Socket(Arc::new(reactor.add(socket, 1).expect("it is open")))
     }
 }

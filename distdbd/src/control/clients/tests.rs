@@ -17,10 +17,9 @@ fn connect(
     connection: u64,
 ) -> (UnixStream, Arc<ClientFlowControl>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
-    let (_, write_half) = crate::control::transport::split_socket(ours);
+    let transport = crate::control::transport::ClientTransport::of_socket(ours);
     let flow = ClientFlowControl::new(&clients.budget, 0).expect("a permit");
-    let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
-    tokio::spawn(writer.run());
+    let reply_sender = ReplySender::new(transport, Arc::clone(&flow), Default::default());
     clients.open(connection, ClientConnection::new(reply_sender, Arc::clone(&flow), None));
     (theirs, flow)
 }

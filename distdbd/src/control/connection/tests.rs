@@ -1,9 +1,11 @@
+use std::collections::BTreeSet;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use super::*;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
-use crate::control::transport::split_socket;
+use crate::control::reactor::SocketReactor;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
@@ -16,7 +18,8 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget
     let budget = Arc::new(ClientMemoryBudget::new(1));
     let peer = UnixPeerCredentials::of(&ours).expect("ids");
     let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
-    tokio::spawn(serve(split_socket(ours), peer, flow, 1, node, inputs, &TaskTracker::new()));
+    let transport = ClientTransport::of_socket(ours);
+    tokio::spawn(serve(transport, peer, flow, 1, node, inputs, TaskTracker::new()));
     (theirs, driver, budget)
 }
 
@@ -128,4 +131,46 @@ async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
     let _others: Vec<_> = std::iter::from_fn(|| permits.try_take()).collect();
     assert!(permits.take_within(ADMISSION_TIME_MAX).await.is_some(), "it gives way");
     assert!(tokio::time::timeout(QUIET, theirs.read_u8()).await.is_err(), "nothing is said yet");
+}
+
+/// More clients than one poll returns send at once, twice. Afterwards none of them has a task.
+#[tokio::test]
+async fn a_crowd_is_served_by_the_reactor_alone() {
+    const CLIENTS: usize = 300;
+    let reactor = SocketReactor::start().expect("a reactor");
+    let budget = Arc::new(ClientMemoryBudget::new(CLIENTS));
+    let (inputs, mut driver) = mpsc::channel(1_000);
+    let mut clients = Vec::new();
+    for connection in 0..CLIENTS as u64 {
+        let (ours, theirs) = UnixStream::pair().expect("sockets");
+        let peer = UnixPeerCredentials::of(&ours).expect("ids");
+        let socket =
+            ClientTransport::Socket(Arc::new(reactor.add(ours, connection).expect("open")));
+        let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
+        let node = "node1".parse().expect("a name");
+        serve(socket, peer, flow, connection, node, inputs.clone(), TaskTracker::new()).await;
+        clients.push((theirs, driver.recv().await));
+    }
+    for sequence in 1..=2 {
+        for (theirs, _opened) in &mut clients {
+            theirs.write_all(b"{\"id\":1,\"op\":\"live\"}\n").await.expect("it is read");
+        }
+        let mut senders = BTreeSet::new();
+        while senders.len() < CLIENTS {
+            let Some(ClientInput::Request { id, .. }) = driver.recv().await else { panic!() };
+            assert_eq!(id.sequence, sequence);
+            assert!(senders.insert(id.connection));
+        }
+    }
+    assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 1);
+}
+
+#[tokio::test]
+async fn a_panic_after_a_wait_is_caught() {
+    let fails = async {
+        tokio::task::yield_now().await;
+        panic!("a planted bug");
+    };
+    assert!(catch_panic::<()>(pin!(fails)).await.is_err());
+    assert_eq!(catch_panic(pin!(async { 7 })).await.ok(), Some(7));
 }

@@ -12,8 +12,8 @@
 //! disconnected, starting with the user that has the most, and with that user's clients that have
 //! read nothing for the longest time.
 //!
-//! A line counts only when it is complete. Until then, a short line uses the buffer that every
-//! connection has, and a long line needs one of a few permits. While others wait for such a permit,
+//! A line counts only when it is complete. Until then, a short line uses a buffer that every
+//! connection may have, and a long line needs one of a few permits. While others wait for such a permit,
 //! a client must finish its line within [`LONG_LINE_TIME_MAX`], or it is disconnected. The client
 //! of an agent must instead keep up [`RELAYED_BYTES_PER_SECOND_MIN`].
 

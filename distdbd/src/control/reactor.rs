@@ -1,0 +1,231 @@
+//! Waits for all sockets of local clients in one task.
+//!
+//! A connection without input has no task. It leaves a callback with [`ClientSocket::on_readable`],
+//! which the reactor calls when input arrives. With many clients, that saves most of the memory of
+//! a connection, and the cache misses of touching it for each request.
+//!
+//! The sockets are in an epoll set of their own, because tokio would also poll each one for
+//! writability. Then every reply that a client reads would wake the event loop.
+
+use std::io::{self, ErrorKind, Write};
+use std::net::Shutdown;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, Waker};
+
+use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use rustc_hash::FxHashMap;
+use rustix::buffer::spare_capacity;
+use rustix::net::{RecvFlags, recv};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::task::coop;
+
+/// The most events that one poll returns.
+const EVENTS_MAX: usize = 128;
+
+/// What every socket is polled for. An event is reported once, when it occurs (edge-triggered).
+const INTEREST: EpollFlags =
+    EpollFlags::EPOLLIN.union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLET);
+
+/// The events which say that both directions of a socket are closed.
+const CLOSED: EpollFlags = EpollFlags::EPOLLHUP.union(EpollFlags::EPOLLERR);
+/// The events which say that no more input will arrive.
+const INPUT_ENDED: EpollFlags = CLOSED.union(EpollFlags::EPOLLRDHUP);
+const READABLE: EpollFlags = INPUT_ENDED.union(EpollFlags::EPOLLIN);
+const WRITABLE: EpollFlags = CLOSED.union(EpollFlags::EPOLLOUT);
+
+/// The epoll set of the clients' sockets, and who waits for each socket.
+pub(crate) struct SocketReactor {
+    epoll: Epoll,
+    sockets: Mutex<FxHashMap<u64, SocketState>>,
+}
+
+struct SocketState {
+    /// The events that were reported and still hold, as far as reads and writes have shown.
+    ready: EpollFlags,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    on_readable: Option<Box<dyn FnOnce() + Send>>,
+}
+
+/// The socket of a local client. One task at a time may read it, and one may write it.
+pub(crate) struct ClientSocket {
+    stream: UnixStream,
+    connection: u64,
+    reactor: Arc<SocketReactor>,
+}
+
+impl SocketReactor {
+    /// Creates a reactor, and starts its task.
+    pub(crate) fn start() -> io::Result<Arc<Self>> {
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+        let reactor = Arc::new(Self { epoll, sockets: Mutex::default() });
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe, and the reactor owns its descriptor"
+        )]
+        let polled = AsyncFd::with_interest(Arc::clone(&reactor), Interest::READABLE)?;
+        tokio::spawn(Self::run(polled));
+        Ok(reactor)
+    }
+
+    /// Takes over `stream` from tokio. No other socket may have the number `connection`.
+    pub(crate) fn add(
+        self: &Arc<Self>,
+        stream: tokio::net::UnixStream,
+        connection: u64,
+    ) -> io::Result<ClientSocket> {
+        let stream = stream.into_std()?;
+        self.epoll.add(&stream, EpollEvent::new(INTEREST, connection))?;
+        let ready = EpollFlags::empty();
+        let state = SocketState { ready, reader: None, writer: None, on_readable: None };
+        assert!(self.sockets().insert(connection, state).is_none(), "a number is used once");
+        Ok(ClientSocket { stream, connection, reactor: Arc::clone(self) })
+    }
+
+    async fn run(polled: AsyncFd<Arc<Self>>) {
+        let reactor = polled.get_ref();
+        let mut events = [EpollEvent::empty(); EVENTS_MAX];
+        // This fails only while the runtime shuts down.
+        while let Ok(mut readiness) = polled.readable().await {
+            let count = reactor.epoll.wait(&mut events, EpollTimeout::ZERO);
+            let count = count.expect("a poll that does not wait is not interrupted");
+            if count < EVENTS_MAX {
+                readiness.clear_ready();
+            }
+            for event in &events[..count] {
+                // The callbacks share this task's budget. Once that is used up, the event loop
+                // gets its turn.
+                coop::consume_budget().await;
+                reactor.on_event(event);
+            }
+        }
+    }
+
+    fn on_event(&self, event: &EpollEvent) {
+        let mut sockets = self.sockets();
+        let Some(state) = sockets.get_mut(&event.data()) else { return };
+        state.ready |= event.events();
+        let is_readable = state.ready.intersects(READABLE);
+        let reader = state.reader.take_if(|_| is_readable);
+        let writer = state.writer.take_if(|_| state.ready.intersects(WRITABLE));
+        let on_readable = state.on_readable.take_if(|_| is_readable);
+        drop(sockets);
+        for waker in reader.into_iter().chain(writer) {
+            waker.wake();
+        }
+        if let Some(on_readable) = on_readable {
+            on_readable();
+        }
+    }
+
+    fn sockets(&self) -> MutexGuard<'_, FxHashMap<u64, SocketState>> {
+        self.sockets.lock().expect("no holder panics")
+    }
+}
+
+impl AsRawFd for SocketReactor {
+    fn as_raw_fd(&self) -> RawFd {
+        self.epoll.0.as_raw_fd()
+    }
+}
+
+impl ClientSocket {
+    /// Whether input may be waiting, or has ended.
+    pub(super) fn is_readable(&self) -> bool {
+        self.with_state(|state| state.ready.intersects(READABLE))
+    }
+
+    /// Makes the reactor call `callback` once the socket is readable, which it must not be yet.
+    pub(super) fn on_readable(&self, callback: impl FnOnce() + Send + 'static) {
+        let was_readable = self.with_state(|state| {
+            state.on_readable = Some(Box::new(callback));
+            state.ready.intersects(READABLE)
+        });
+        assert!(!was_readable, "no further event might follow");
+    }
+
+    /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the client's input.
+    pub(super) async fn read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        let space = buffer.capacity() - buffer.len();
+        coop::consume_budget().await;
+        loop {
+            self.until(READABLE, |state| &mut state.reader).await;
+            let read = recv(&self.stream, spare_capacity(buffer), RecvFlags::empty());
+            let read = read.map(|(count, _)| count).map_err(io::Error::from);
+            // A short read has emptied the socket, which saves the read that would show it.
+            if !read.as_ref().is_ok_and(|count| *count == space) {
+                self.with_state(|state| state.ready.remove(EpollFlags::EPOLLIN));
+            }
+            if !read.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+                return read;
+            }
+        }
+    }
+
+    /// Waits until the client has closed its sending side.
+    pub(super) async fn input_ended(&self) {
+        self.until(INPUT_ENDED, |state| &mut state.reader).await;
+    }
+
+    /// Waits until both directions are closed.
+    pub(super) async fn closed(&self) {
+        self.until(CLOSED, |state| &mut state.reader).await;
+    }
+
+    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        (&self.stream).write(bytes)
+    }
+
+    /// Waits until a write would not block. Only meanwhile is the socket polled for that.
+    pub(super) async fn writable(&self) -> io::Result<()> {
+        self.with_state(|state| state.ready.remove(EpollFlags::EPOLLOUT));
+        self.poll_for(INTEREST | EpollFlags::EPOLLOUT)?;
+        self.until(WRITABLE, |state| &mut state.writer).await;
+        self.poll_for(INTEREST)
+    }
+
+    pub(super) fn shutdown(&self, how: Shutdown) -> io::Result<()> {
+        self.stream.shutdown(how)
+    }
+
+    fn poll_for(&self, interest: EpollFlags) -> io::Result<()> {
+        let mut event = EpollEvent::new(interest, self.connection);
+        Ok(self.reactor.epoll.modify(&self.stream, &mut event)?)
+    }
+
+    /// Waits for one of `events`. `waker` selects where the waiting task is noted.
+    async fn until(&self, events: EpollFlags, waker: fn(&mut SocketState) -> &mut Option<Waker>) {
+        std::future::poll_fn(|context| {
+            self.with_state(|state| {
+                if state.ready.intersects(events) {
+                    return Poll::Ready(());
+                }
+                *waker(state) = Some(context.waker().clone());
+                Poll::Pending
+            })
+        })
+        .await;
+    }
+
+    fn with_state<T>(&self, act: impl FnOnce(&mut SocketState) -> T) -> T {
+        act(self.reactor.sockets().get_mut(&self.connection).expect("only `drop` removes it"))
+    }
+}
+
+impl Drop for ClientSocket {
+    fn drop(&mut self) {
+        // Closing the socket removes it from the epoll set. The state is dropped after the lock is
+        // released, because a waker may own the last reference to another socket.
+        let state = self.reactor.sockets().remove(&self.connection);
+        drop(state);
+    }
+}
+
+impl std::fmt::Debug for ClientSocket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.stream.fmt(f)
+    }
+}
