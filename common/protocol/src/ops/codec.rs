@@ -135,8 +135,10 @@ pub(crate) struct JsonFieldReader<'a> {
 
 impl<'a> JsonFieldReader<'a> {
     /// Removes and parses the optional field `name`.
+    #[inline(always)]
     pub(crate) fn take<T: JsonField>(&mut self, name: &str) -> Result<Option<T>, Failure> {
-        T::take(self, name)
+        // Most requests have none of their many options.
+        if self.unread.is_empty() { Ok(None) } else { T::take(self, name) }
     }
 
     /// Removes and parses the field `name`, and fails if it is missing.
@@ -145,10 +147,11 @@ impl<'a> JsonFieldReader<'a> {
     }
 
     /// Removes the field whose name is `name` followed by `suffix`, and returns its raw JSON.
+    #[inline]
     fn json(&mut self, name: &str, suffix: &str) -> Result<Option<JsonValue<'a>>, Failure> {
         let has_name = |(field_name, _): &(Cow<'_, str>, _)| {
             field_name.len() == name.len() + suffix.len()
-                && field_name.bytes().eq(name.bytes().chain(suffix.bytes()))
+                && field_name.strip_prefix(name) == Some(suffix)
         };
         let Some(at) = self.unread.iter().position(has_name) else { return Ok(None) };
         let (_, json) = self.unread.swap_remove(at);

@@ -169,11 +169,12 @@ impl State {
         let mut turns = Vec::new();
         self.expire(&author, &mut turns);
         self.once.forget(self.log_ms);
+        self.sessions.tell(self.log_ms);
         self.apply_proposal(index, author, proposal, turns)
     }
 
-    /// Applies a proposal of the batch at `index` other than its first, with which the leases have
-    /// already expired.
+    /// Applies a proposal of the batch at `index` other than its first, with which the leases and
+    /// the clients' sessions have already expired.
     pub fn apply_more(&mut self, index: u64, stamp: Stamp, proposal: &[u8]) -> Applied {
         let author = Author { actor: None, unix_ms: stamp.unix_ms };
         self.apply_proposal(index, author, Proposal::read(proposal), Vec::new())
@@ -186,7 +187,6 @@ impl State {
         proposal: Option<Proposal<'_>>,
         mut turns: Vec<GrantEvent>,
     ) -> Applied {
-        self.sessions.tell(self.log_ms);
         let (outcome, duplicate) = match proposal {
             None => (Outcome::Refused(Refused::Unreadable), false),
             Some(proposal) => self.execute_once(index, author, &proposal, &mut turns),
