@@ -260,7 +260,8 @@ impl Client {
             Keys::Between(start, end) => Watch::between(&start, &end),
         };
         let watch = watch.with(start, Watch::from).with_flag(previous, Watch::previous);
-        self.start(py, |client| async move { client.watch(watch).await.map(Stream::of_watcher) })
+        let client = self.library();
+        Task::spawn_watch(py, async move { client.watch(watch).await.map(Stream::of_watcher) })
     }
 
     /// Loads the keys that begin with `prefix`, and returns a Follower: a read-only mapping from

@@ -156,7 +156,7 @@ async fn own(
         if let Some(held) = &*slot.read().await {
             loss.send_replace(Some(held.lost().await));
         }
-        pending().await
+        pending::<()>().await;
     };
     let request = tokio::select! {
         biased;

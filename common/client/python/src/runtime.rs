@@ -15,33 +15,39 @@ use crate::failure::Failure;
 /// timeout of a request.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The runtime that was started last, with its thread. After a fork, it is the parent's.
-static CURRENT: Mutex<Option<(&Runtime, ProcessLocal<thread::JoinHandle<()>>)>> = Mutex::new(None);
+/// The runtime that was started last. After a fork, it is the parent's.
+static CURRENT: Mutex<Option<ProcessLocal<Started>>> = Mutex::new(None);
+
+struct Started {
+    runtime: &'static Runtime,
+    thread: thread::JoinHandle<()>,
+}
 
 /// A tokio runtime with one thread, which does the IO of all clients of a process.
 pub(crate) struct Runtime {
     pub(crate) handle: Handle,
     /// Becomes true when Python has exited. The runtime then stops once no receiver is left.
     pub(crate) is_exiting: watch::Sender<bool>,
+    /// Has a receiver for each watch that is beginning while nobody waits for it.
+    pub(crate) unawaited_watches: watch::Sender<()>,
 }
 
 impl Runtime {
     /// Returns the runtime of this process, and starts it at the first call.
     pub(crate) fn current(_gil: Python<'_>) -> PyResult<&'static Self> {
         let mut current = lock(&CURRENT);
-        if let Some((runtime, thread)) = &*current
-            && !thread.is_inherited()
-        {
-            return Ok(runtime);
+        if let Some(Ok(started)) = current.as_ref().map(ProcessLocal::get) {
+            return Ok(started.runtime);
         }
         let tokio = Builder::new_current_thread().enable_all().build()?;
         let handle = tokio.handle().clone();
         let is_exiting = watch::Sender::new(false);
-        let runtime = &*Box::leak(Box::new(Self { handle, is_exiting }));
+        let unawaited_watches = watch::Sender::new(());
+        let runtime = &*Box::leak(Box::new(Self { handle, is_exiting, unawaited_watches }));
         // The thread ends by dropping `tokio`, which revokes the leases that are left.
         let run = move || tokio.block_on(runtime.run_until_exit());
         let thread = thread::Builder::new().name("distdb".into()).spawn(run)?;
-        *current = Some((runtime, ProcessLocal::new(thread)));
+        *current = Some(ProcessLocal::new(Started { runtime, thread }));
         Ok(runtime)
     }
 
@@ -54,8 +60,8 @@ impl Runtime {
 /// Arranges that the locks and registrations which are still held end when Python exits.
 pub(crate) fn stop_at_exit() -> PyResult<()> {
     extern "C" fn stop() {
-        let Some((runtime, thread)) = lock(&CURRENT).take() else { return };
-        if let Ok(thread) = thread.into_inner() {
+        let current = lock(&CURRENT).take();
+        if let Some(Ok(Started { runtime, thread })) = current.map(ProcessLocal::into_inner) {
             runtime.is_exiting.send_replace(true);
             let _ = thread.join();
         }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 use std::{io, mem, panic, thread};
 
+use distdb_client::Error;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::unistd::{getpid, gettid};
 use pyo3::prelude::*;
@@ -41,10 +42,33 @@ impl Task {
         py: Python<'_>,
         work: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> PyResult<Self> {
-        let mut spawned = AbortOnDrop(Runtime::current(py)?.handle.spawn(work));
+        let runtime = Runtime::current(py)?;
+        let spawned = AbortOnDrop(runtime.handle.spawn(async {
+            runtime.unawaited_watches.closed().await;
+            work.await
+        }));
+        Self::new(py, async { spawned.join().await.map_err(E::into) })
+    }
+
+    /// Like [`Self::spawn`], for the `work` that begins a watch.
+    ///
+    /// In asyncio, a program can call `watch`, write, and await the watch only then. The watch must
+    /// see that write, so other work is held back until the watch has begun, or is awaited.
+    pub(crate) fn spawn_watch<T: ToPython + Send>(
+        py: Python<'_>,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> PyResult<Self> {
+        let runtime = Runtime::current(py)?;
+        let until_begun = Arc::new(Mutex::new(Some(runtime.unawaited_watches.subscribe())));
+        let until_awaited = Arc::clone(&until_begun);
+        let spawned = AbortOnDrop(runtime.handle.spawn(async move {
+            let begun = work.await;
+            *lock(&until_begun) = None;
+            begun
+        }));
         Self::new(py, async move {
-            let joined = (&mut spawned.0).await;
-            joined.unwrap_or_else(|error| panic::resume_unwind(error.into_panic())).map_err(E::into)
+            *lock(&until_awaited) = None;
+            Ok(spawned.join().await?)
         })
     }
 
@@ -137,6 +161,12 @@ pub(crate) async fn within<T>(
 
 /// A tokio task that ends when this handle is dropped.
 pub(crate) struct AbortOnDrop<T>(pub(crate) JoinHandle<T>);
+
+impl<T> AbortOnDrop<T> {
+    async fn join(mut self) -> T {
+        (&mut self.0).await.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
+    }
+}
 
 impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {

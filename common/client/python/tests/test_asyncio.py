@@ -57,6 +57,14 @@ async def test_a_watch_is_awaited_entered_or_iterated(adb):
 
 
 @in_event_loop
+async def test_a_watch_that_is_not_awaited_sees_the_next_write(adb):
+    for _ in range(200):
+        with contextlib.closing(adb.watch("a")) as watch:
+            revision = await adb.put("a", "1")
+            assert (await asyncio.wait_for(watch.__anext__(), PATIENCE)).revision == revision
+
+
+@in_event_loop
 async def test_a_cancelled_read_of_a_watch_loses_no_event(adb, db):
     async with adb.watch("a") as watch:
         for _ in range(20):

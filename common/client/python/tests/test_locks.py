@@ -33,7 +33,7 @@ def test_a_revocation_is_noticed_at_the_next_renewal(db, node):
     began = time.monotonic()
     lock = db.lock("job", ttl=ttl)
     node.ctl("lease", "revoke", lock.lease)
-    assert isinstance(lock.wait_lost(PATIENCE), distdb.Error)
+    assert isinstance(lock.wait_lost(PATIENCE), distdb.LeaseLost)
     assert not lock.is_held()
     # A renewal is due after a third of the TTL.
     assert time.monotonic() - began < ttl * 0.7

@@ -120,7 +120,11 @@ class _Stream(_base.Stream[T], _Closing):
 
 
 class Watch(_Stream[Event], _base.Watch):
-    """A `distdb.Watch` for `async for`. It has begun once `Client.watch` has been awaited."""
+    """A `distdb.Watch` for `async for`.
+
+    It sees all writes that this process starts after calling `Client.watch`. Await that call to be
+    sure of other processes' writes, too.
+    """
 
     async def next_changes(self, timeout: float | None = None) -> Changes:
         """Waits for the events of the next revision, and returns them together."""
