@@ -36,9 +36,11 @@ pub enum Event {
 /// A [`Machine`] that reports each change of an election's leader. It waits out any outage.
 #[derive(Debug)]
 pub struct Observe {
-    /// The next request. Its field `after` has the fencing token of the last reported leader, or 0
-    /// if nobody leads.
+    /// The next request. It waits for a leader other than `token`, except after an outage: only an
+    /// answer shows that the outage is over, and the leader may never change.
     request: Leader,
+    /// The fencing token of the last reported leader, or 0 if nobody leads.
+    token: Option<u64>,
     policy: Policy,
     /// When to send the next request. While a request is in flight, this is instead the time at
     /// which its node counts as failed.
@@ -52,15 +54,17 @@ impl Observe {
     /// caller has read.
     pub fn new(now: Time, name: Key, current: Holder, policy: Policy) -> Self {
         let request = Leader::new(name);
+        let outputs = VecDeque::new();
         let mut observe =
-            Self { request, policy, due: now, is_in_flight: false, outputs: VecDeque::new() };
+            Self { request, token: None, policy, due: now, is_in_flight: false, outputs };
         observe.on_holder(current);
         observe
     }
 
     fn on_holder(&mut self, holder: Holder) {
         let token = holder.token.unwrap_or(0);
-        let is_same = self.request.after.replace(token) == Some(token);
+        let is_same = self.token.replace(token) == Some(token);
+        self.request.after = self.token;
         let event = if is_same { Event::Unchanged } else { Event::Changed(holder) };
         self.outputs.push_back(Output::Event(event));
     }
@@ -89,6 +93,7 @@ impl Machine for Observe {
         }
         self.due = now + self.policy.pause_after(now, &error);
         self.is_in_flight = false;
+        self.request.after = None;
         self.outputs.push_back(Output::Disconnect);
         self.outputs.push_back(Output::Event(Event::Interrupted(error)));
         Ok(())
@@ -143,8 +148,18 @@ mod tests {
         assert_eq!(outputs(&mut observe, 0), ["disconnect", "after Some(0)"]);
         assert!(outputs(&mut observe, 6).is_empty());
         assert_eq!(outputs(&mut observe, 7), ["disconnect", "interrupted"]);
-        assert_eq!(outputs(&mut observe, 8), ["after Some(0)"]);
+        assert_eq!(outputs(&mut observe, 8), ["after None"]);
         assert!(answer(&mut observe, Err("denied")).is_err());
+    }
+
+    #[test]
+    fn the_end_of_an_outage_is_reported_although_the_leader_is_the_same() {
+        let mut observe = observe();
+        outputs(&mut observe, 0);
+        answer(&mut observe, Err("shutting_down")).unwrap();
+        assert_eq!(outputs(&mut observe, 1), ["disconnect", "interrupted", "after None"]);
+        answer(&mut observe, Ok(holder(None))).unwrap();
+        assert_eq!(outputs(&mut observe, 1), ["unchanged", "after Some(0)"]);
     }
 
     fn observe() -> Observe {
