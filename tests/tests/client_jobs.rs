@@ -117,8 +117,10 @@ fn bad_arguments_are_refused() -> Result<(), Error> {
         code(queue.push_once("", "mail")),
         code(queue.take(Take::new().tries(0))),
         code(queue.take(Take::new().retry_after(Duration::ZERO))),
+        code(queue.take(Take::new().retry_after(Duration::MAX).wait(NO_WAIT))),
+        code(queue.take(Take::new().ttl(Duration::ZERO).wait(NO_WAIT))),
     ];
-    assert_eq!(codes, [Some(ErrorCode::BadRequest); 6]);
+    assert_eq!(codes, [Some(ErrorCode::BadRequest); 8]);
     Ok(())
 }
 

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use distdb_protocol::client::queue::{self, DELAY_MIN, JobOptions, QueueKeys};
+use distdb_protocol::client::queue::{self, JobOptions, QueueKeys};
 use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::locks::check_ttl;
 use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::time::millis;
 
 use crate::key_value::invalid;
 use crate::lease::TTL_DEFAULT;
@@ -53,8 +55,13 @@ impl Take {
         if self.options.tries == 0 {
             return Err(invalid(ErrorCode::BadRequest, "tries must be at least 1"));
         }
-        if self.options.retry_after.is_some_and(|delay| delay < DELAY_MIN) {
-            return Err(invalid(ErrorCode::BadRequest, "retry_after must be at least 100 ms"));
+        // Both become leases, which the cluster would refuse only once there is an item.
+        let JobOptions { ttl, retry_after, .. } = self.options;
+        for (name, duration) in [("ttl", Some(ttl)), ("retry_after", retry_after)] {
+            if duration.is_some_and(|duration| check_ttl(millis(duration)).is_err()) {
+                let message = format!("{name} must be at least 100 ms, and at most one year");
+                return Err(invalid(ErrorCode::BadRequest, message));
+            }
         }
         Ok(queue::Take::new(keys.clone(), self.options, host_and_pid(), random(), policy))
     }

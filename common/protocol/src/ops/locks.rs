@@ -190,7 +190,7 @@ impl JsonField for Claimant {
 }
 
 /// Checks that a lease's TTL is within the limits.
-pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
+pub fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
     if (TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());
     }
