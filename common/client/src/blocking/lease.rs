@@ -1,17 +1,15 @@
 //! Leases and locks for the blocking client. A background thread renews each lease.
 
-use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lease::KeepAlive;
-use distdb_protocol::client::{Error, ErrorKind, Machine};
+use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 
+use crate::blocking::background::{self, StopOnDrop, StopRequest};
 use crate::blocking::{UnixSocketNodeLink, wait_for};
 use crate::lease::{self, LeaseValidity, Lock};
 use crate::raw::{Clock, Deadline, turn_acquire};
@@ -25,8 +23,8 @@ use crate::shared_methods::lock;
 pub struct Lease {
     owner: RevokeLeaseOnDrop,
     shared: Arc<(Mutex<LeaseValidity>, Condvar)>,
-    /// Dropping this end of a socket pair stops the thread that renews the lease.
-    _stop: UnixStream,
+    /// Stops the thread that renews the lease.
+    _stop: StopOnDrop,
 }
 
 impl Lease {
@@ -200,29 +198,19 @@ impl KeepAliveThread {
         // The renewals may have moved to another node since the lease was granted.
         owner.link = Some(self.link.another());
         let shared = Arc::new((Mutex::new(LeaseValidity::of(&self.keep_alive)), Condvar::new()));
-        let failed = |error: io::Error| {
-            Error::new(ErrorKind::Configuration, format!("can't renew the lease: {error}"))
-        };
-        let (stop, stopped) = UnixStream::pair().map_err(failed)?;
         let theirs = Arc::clone(&shared);
-        stopped.set_nonblocking(true).map_err(failed)?;
-        let thread = thread::Builder::new().name("distdb-lease".to_owned());
-        thread.spawn(move || self.renew(&theirs, &stopped)).map_err(failed)?;
+        let (stop, _) = background::spawn("distdb-lease", move |stop| self.renew(&theirs, stop))?;
         Ok(Lease { owner, shared, _stop: stop })
     }
 
-    fn renew(
-        mut self,
-        (validity, changed): &(Mutex<LeaseValidity>, Condvar),
-        mut stopped: &UnixStream,
-    ) {
-        while io::Read::read(&mut stopped, &mut [0]).is_err() {
+    fn renew(mut self, (validity, changed): &(Mutex<LeaseValidity>, Condvar), stop: &StopRequest) {
+        while !stop.has_arrived() {
             let deadline = self.turn().map(|()| self.keep_alive.deadline());
             if !lock(validity).update(deadline) {
                 return changed.notify_all();
             }
             let wake_at = self.keep_alive.wake_at().map(|at| Clock::Boot.instant(at));
-            wait_for([self.link.as_fd(), Some(stopped.as_fd())], wake_at);
+            wait_for([self.link.as_fd(), Some(stop.as_fd())], wake_at);
         }
     }
 }
