@@ -10,7 +10,6 @@ use distdb_client::tokio as library;
 use distdb_client::{Config, Error, Lock, Once, Range, Service, Txn, Watch};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 use serde_json::value::RawValue;
 
 use crate::arguments::{Builder, Keys, Lease, PutOptions, Seconds, Sockets, Value};
@@ -387,19 +386,8 @@ impl Client {
         Queue::new(self.clone(), name)
     }
 
-    /// Sends any operation of the protocol except a watch, and returns its result as JSON values.
-    ///
-    /// For example: `call("lease_revoke", lease=id)`. It is retried as other requests are.
-    #[pyo3(signature = (op, /, **fields))]
-    fn call(
-        &self,
-        py: Python<'_>,
-        op: String,
-        fields: Option<Bound<'_, PyDict>>,
-    ) -> PyResult<Task> {
-        let fields = fields.unwrap_or_else(|| PyDict::new(py));
-        fields.set_item("op", op)?;
-        let line: String = py.import("json")?.call_method1("dumps", (fields,))?.extract()?;
+    /// Sends a request that is given as JSON, and returns the JSON of its result.
+    fn call(&self, py: Python<'_>, line: String) -> PyResult<Task> {
         let timeout = self.timeout;
         self.start(py, |client| async move {
             let call = Call::parse(line.as_bytes()).map_err(|error| error.failure)?;
@@ -408,7 +396,8 @@ impl Client {
                 return Err(refusal("use the method watch to begin a watch").into());
             }
             let client = client.with_timeout(call.timeout.unwrap_or(timeout));
-            Ok(client.request::<Box<RawValue>>(call).await?.0.result)
+            let result = client.request::<Box<RawValue>>(call).await?.0.result;
+            Ok(result.as_deref().map_or("null", RawValue::get).to_owned())
         })
     }
 }

@@ -1,7 +1,10 @@
 //! Why an operation has failed, and its conversion to one of the exceptions in `distdb._errors`.
 
 use distdb_client::{Applied, Error, ErrorKind};
+use pyo3::intern;
 use pyo3::prelude::*;
+
+use crate::classes::{ERRORS, blank};
 
 /// An error of the client library, or one that only Python's objects can cause.
 #[derive(Debug, Clone)]
@@ -31,23 +34,35 @@ impl From<Failure> for PyErr {
 
 impl Failure {
     fn exception<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let create = py.import("distdb._errors")?.getattr("create")?;
+        let (message, code) = self.message_and_code();
+        let cause = if let Self::Client(error) = self { Some(error) } else { None };
+        let class = if cause.is_some_and(Error::is_fenced) {
+            ERRORS.get(intern!(py, "Fenced"))?
+        } else {
+            let other = ERRORS.get(intern!(py, "Error"))?;
+            ERRORS.get(intern!(py, "CLASSES"))?.call_method1("get", (code, other))?
+        };
+        let exception = blank(&class)?;
+        exception.setattr("args", (message,))?;
+        exception.setattr("code", code)?;
+        exception.setattr("applied", applied(cause.map_or(Applied::No, Error::applied)))?;
+        if let Some(revision) = cause.and_then(Error::compact_revision) {
+            exception.setattr("compact_revision", revision)?;
+        }
+        Ok(exception)
+    }
+
+    fn message_and_code(&self) -> (String, &'static str) {
         match self {
-            Self::Client(error) => create.call1((
-                error.to_string(),
-                code(error.kind()),
-                applied(error.applied()),
-                error.is_fenced(),
-                error.compact_revision(),
-            )),
-            Self::Closed(object) => create.call1((format!("{object} has already ended"), "closed")),
-            Self::Inherited => create.call1((
-                "this object belongs to the parent process; create another after the fork",
+            Self::Client(error) => (error.to_string(), code(error.kind())),
+            Self::Closed(object) => (format!("{object} has already ended"), "closed"),
+            Self::Inherited => (
+                "this object belongs to the parent process; create another after the fork".into(),
                 "inherited",
-            )),
-            Self::Empty => create.call1(("the queue had no item to take in time", "empty")),
+            ),
+            Self::Empty => ("the queue had no item to take in time".into(), "empty"),
             Self::AlreadyDone => {
-                create.call1(("the job has already succeeded in this period", "already_done"))
+                ("the job has already succeeded in this period".into(), "already_done")
             }
         }
     }

@@ -8,9 +8,13 @@
 //!
 //! - The runtime's thread never takes the GIL, and never holds a Python object.
 //! - Nothing waits while it holds the GIL, not even a destructor.
+//! - No code that is written in Python is called from here, not even an `__init__`. Such code may
+//!   hand over the GIL, and at exit Python then ends a daemon thread by unwinding its stack, which
+//!   crashes the process if Rust is on it.
 //! - A forked child neither uses nor drops what belongs to its parent's runtime.
 
 mod arguments;
+mod classes;
 mod client;
 mod failure;
 mod follower;
@@ -41,7 +45,7 @@ mod _native {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
-        crate::results::import_classes(module.py())?;
+        crate::classes::import(module.py())?;
         crate::runtime::stop_at_exit()
     }
 }

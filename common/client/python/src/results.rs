@@ -1,13 +1,12 @@
 //! Converts the results of the client library to the classes of `distdb._results`.
 
 use distdb_client::{Changes, Entry, Event, Leader, OpResult, TxnResult};
-use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyNotImplementedError;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBytes, PyModule, PyTuple};
-use serde_json::value::RawValue;
+use pyo3::types::PyTuple;
+use pyo3::{IntoPyObjectExt, intern};
 
+use crate::classes::{RESULTS, blank};
 use crate::failure::Failure;
 
 /// A result that the runtime's thread makes without the GIL, and Python's thread converts.
@@ -15,22 +14,15 @@ pub(crate) trait ToPython: 'static {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>>;
 }
 
-static CLASSES: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
-
-/// Imports the classes of the results, so that no later call has to wait for an import.
-pub(crate) fn import_classes(py: Python<'_>) -> PyResult<()> {
-    CLASSES.get_or_try_init(py, || py.import("distdb._results").map(Bound::unbind)).map(drop)
-}
-
-/// Calls a class of `distdb._results` with the values of its fields.
+/// Makes an instance of a class of `distdb._results` from the values of all its fields.
 macro_rules! construct {
-    ($py:ident, $class:ident $(, $field:expr)*) => {
-        CLASSES
-            .get($py)
-            .expect("importing the module has set it")
-            .bind($py)
-            .call_method1(pyo3::intern!($py, stringify!($class)), ($($field.to_python($py)?,)*))
-    };
+    ($py:ident, $class:ident $(, $field:ident = $value:expr)*) => {{
+        let instance = blank(&RESULTS.get(intern!($py, stringify!($class)))?)?;
+        // The classes are frozen, and refuse `setattr`.
+        let fields = instance.getattr(intern!($py, "__dict__"))?;
+        $(fields.set_item(intern!($py, stringify!($field)), $value.to_python($py)?)?;)*
+        Ok::<_, PyErr>(instance)
+    }};
 }
 
 macro_rules! converted_by_pyo3 {
@@ -81,25 +73,19 @@ impl ToPython for Failure {
     }
 }
 
-impl ToPython for Box<RawValue> {
-    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        py.import("json")?.call_method1("loads", (PyBytes::new(py, self.get().as_bytes()),))
-    }
-}
-
 impl ToPython for Entry {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
         construct!(
             py,
             Entry,
-            self.key,
-            self.value,
-            self.create_revision,
-            self.mod_revision,
-            self.version,
-            self.lease.map(|lease| lease.to_string()),
-            self.conflict,
-            Tuple(self.siblings)
+            key = self.key,
+            value = self.value,
+            create_revision = self.create_revision,
+            mod_revision = self.mod_revision,
+            version = self.version,
+            lease = self.lease.map(|lease| lease.to_string()),
+            conflict = self.conflict,
+            siblings = Tuple(self.siblings)
         )
     }
 }
@@ -114,26 +100,35 @@ pub(crate) struct Entries {
 
 impl ToPython for Entries {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        construct!(py, Entries, Tuple(self.entries), self.revision, self.more)
+        let list = construct!(py, Entries, revision = self.revision, more = self.more)?;
+        list.call_method1(intern!(py, "extend"), (Tuple(self.entries).to_python(py)?,))?;
+        Ok(list)
     }
 }
 
 impl ToPython for Event {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        let kind = self.kind.as_str();
-        construct!(py, Event, kind, self.key, self.value, self.revision, self.previous)
+        construct!(
+            py,
+            Event,
+            kind = self.kind.as_str(),
+            key = self.key,
+            value = self.value,
+            revision = self.revision,
+            previous = self.previous
+        )
     }
 }
 
 impl ToPython for Changes {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        construct!(py, Changes, Tuple(self.events), self.revision)
+        construct!(py, Changes, events = Tuple(self.events), revision = self.revision)
     }
 }
 
 impl ToPython for Leader {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        construct!(py, Leader, self.value, self.token)
+        construct!(py, Leader, value = self.value, token = self.token)
     }
 }
 
@@ -141,7 +136,13 @@ impl ToPython for TxnResult {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
         let revision = self.revision;
         let results = self.results.into_iter().map(|result| Step { result, revision }).collect();
-        construct!(py, TxnResult, self.succeeded, revision, Tuple(results))
+        construct!(
+            py,
+            TxnResult,
+            succeeded = self.succeeded,
+            revision = revision,
+            results = Tuple(results)
+        )
     }
 }
 
@@ -162,7 +163,7 @@ impl ToPython for Step {
             OpResult::Delete(count) => count.to_python(py),
             OpResult::Incr(value) => value.to_python(py),
             OpResult::Txn(result) => result.to_python(py),
-            OpResult::TooLong { revision } => construct!(py, TooLong, revision),
+            OpResult::TooLong { revision } => construct!(py, TooLong, revision = revision),
             other => Err(PyNotImplementedError::new_err(format!("unknown result: {other:?}"))),
         }
     }

@@ -70,6 +70,33 @@ def test_an_exit_releases_what_is_held_and_prints_nothing(db, node, start):
     assert db.call("lease_list")["leases"] == []
 
 
+@pytest.mark.parametrize(
+    "work", ["flags['a']", "flags.snapshot()", "db.queue('')", "distdb.Client(path)"]
+)
+def test_an_exit_does_not_crash_in_a_busy_daemon_thread(node, start, work):
+    program = start(
+        python(f"""
+        import contextlib, pathlib
+        db.put("a", "1")
+        flags, path, lock = db.follow("a"), pathlib.Path("a"), db.lock("job", {LONG})
+
+        def work():
+            started.wait()
+            while True:
+                with contextlib.suppress(distdb.Invalid):
+                    {work}
+
+        started = threading.Barrier(9)
+        for _ in range(8):
+            threading.Thread(target=work, daemon=True).start()
+        started.wait()
+        db.get("a")
+        """)
+    )
+    assert program.finish() == (0, "", "")
+    assert node.claims("job") == 0
+
+
 def test_an_exit_handler_still_has_its_lock(start):
     program = start(
         [

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import json
+import os
 from collections.abc import ItemsView, Iterator, Mapping, Sequence, ValuesView
 from os import PathLike
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _native
 from ._errors import Error
@@ -46,6 +48,11 @@ class Client(Wrapper[_native.Client]):
         retried for `timeout` seconds. With `session`, each read is at least as new as all that
         this client has seen. `daemon_user` names a further user whose socket the client trusts.
         """
+        # The extension module must not call a `__fspath__` that is written in Python.
+        if isinstance(socket, PathLike):
+            socket = os.fspath(socket)
+        elif isinstance(socket, (list, tuple)):
+            socket = [os.fspath(path) for path in socket]
         super().__init__(_native.Client(socket, timeout, session, daemon_user))
 
     def with_timeout(self, timeout: float) -> Self:
@@ -60,6 +67,14 @@ class Client(Wrapper[_native.Client]):
         Watches, followers and guards have their own connections, and go on.
         """
         self._native.close()
+
+
+def call(self: _native.Client, op: str, /, **fields: Any) -> _native.Task[str]:
+    """Sends any operation of the protocol except a watch, and returns its result as JSON values.
+
+    For example: `call("lease_revoke", lease=id)`. It is retried as other requests are.
+    """
+    return self.call(json.dumps({**fields, "op": op}))
 
 
 class Stream(Wrapper[_native.Stream[T]]):

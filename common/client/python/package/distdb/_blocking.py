@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Optional, TypeVar
 
@@ -153,7 +154,7 @@ class Client(_base.Client, _Closing):
     list = _waiting(_native.Client.list)
     txn = _waiting(_native.Client.txn)
     leader = _waiting(_native.Client.leader)
-    call = _waiting(_native.Client.call)
+    call = _opening(_base.call, json.loads)
 
     watch = _opening(_native.Client.watch, Watch)
     observe = _opening(_native.Client.observe, Observer)

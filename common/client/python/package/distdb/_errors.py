@@ -88,22 +88,9 @@ _CODES: dict[type[Error], str] = {
     AlreadyDone: "already_done",
     Closed: "closed",
 }
-_CLASSES = {code: kind for kind, codes in _CODES.items() for code in codes.split()}
+# src/failure.rs chooses from these. Any other code is a plain Error.
+CLASSES = {code: kind for kind, codes in _CODES.items() for code in codes.split()}
 
 # Tracebacks then show the name under which a program catches the exception.
 for _kind in (Error, Fenced, *_CODES):
     _kind.__module__ = "distdb"
-
-
-def create(
-    message: str,
-    code: str,
-    applied: Applied = "no",
-    is_fenced: bool = False,
-    compact_revision: int | None = None,
-) -> Error:
-    """Returns the exception for a failure in the extension module."""
-    error = (Fenced if is_fenced else _CLASSES.get(code, Error))(message, code, applied)
-    if isinstance(error, Compacted):
-        error.compact_revision = compact_revision
-    return error

@@ -1,4 +1,4 @@
-"""The values that operations return. src/results.rs fills in their fields by position."""
+"""The values that operations return. src/results.rs fills in all their fields by name."""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import json
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
@@ -207,7 +208,7 @@ class Client(_base.Client, _Closing):
     list = _waiting(_native.Client.list)
     txn = _waiting(_native.Client.txn)
     leader = _waiting(_native.Client.leader)
-    call = _waiting(_native.Client.call)
+    call = _opening(_base.call, json.loads)
 
     watch = _streaming(_native.Client.watch, Watch)
     observe = _streaming(_native.Client.observe, Observer)
