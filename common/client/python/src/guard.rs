@@ -158,10 +158,14 @@ async fn own(
         }
         pending::<()>().await;
     };
+    let is_item = matches!(*slot.read().await, Some(Held::Item(_)));
     let request = tokio::select! {
         biased;
         request = end_request => request.ok(),
-        _ = is_exiting.changed() => None,
+        // The exit has interrupted a daemon thread. Dropping its item would use a try.
+        _ = is_exiting.changed() => {
+            is_item.then(|| EndRequest { outcome: Outcome::Release, reply: oneshot::channel().0 })
+        }
         () = report_loss => None,
     };
     drop(loss);

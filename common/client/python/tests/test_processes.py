@@ -97,6 +97,26 @@ def test_an_exit_does_not_crash_in_a_busy_daemon_thread(node, start, work):
     assert node.claims("job") == 0
 
 
+def test_ctrl_c_returns_the_item_of_a_daemon_thread_uncounted(db, start):
+    db.queue("jobs").push("work")
+    program = start(
+        python(f"""
+        def work():
+            with db.queue("jobs").take(ttl={LONG}):
+                is_working.set()
+                threading.Event().wait()
+
+        is_working = threading.Event()
+        threading.Thread(target=work, daemon=True).start()
+        is_working.wait()
+        signal.raise_signal(signal.SIGINT)
+        """)
+    )
+    assert program.finish()[0] == -signal.SIGINT
+    with db.queue("jobs").take(wait=PATIENCE) as item:
+        assert item.attempt == 1
+
+
 def test_an_exit_handler_still_has_its_lock(start):
     program = start(
         [
