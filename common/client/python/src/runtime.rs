@@ -2,8 +2,9 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{mem, process, thread};
+use std::{io, mem, process, thread};
 
+use nix::sys::signal::{SigSet, SigmaskHow};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle};
@@ -46,7 +47,7 @@ impl Runtime {
         let runtime = &*Box::leak(Box::new(Self { handle, is_exiting, unawaited_watches }));
         // The thread ends by dropping `tokio`, which revokes the leases that are left.
         let run = move || tokio.block_on(runtime.run_until_exit());
-        let thread = thread::Builder::new().name("distdb".into()).spawn(run)?;
+        let thread = spawn_without_signals(run)?;
         *current = Some(ProcessLocal::new(Started { runtime, thread }));
         Ok(runtime)
     }
@@ -55,6 +56,17 @@ impl Runtime {
         let _ = self.is_exiting.subscribe().wait_for(|is_exiting| *is_exiting).await;
         let _ = tokio::time::timeout(EXIT_WAIT_MAX, self.is_exiting.closed()).await;
     }
+}
+
+/// Starts a thread that receives no signals, nor do the threads that it starts. Otherwise a signal
+/// that the program has blocked, as for `sigwait`, would be delivered there and kill the process.
+fn spawn_without_signals(
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<thread::JoinHandle<()>> {
+    let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+    let thread = thread::Builder::new().name("distdb".into()).spawn(run);
+    mask.thread_set_mask()?;
+    thread
 }
 
 /// Arranges that the locks and registrations which are still held end when Python exits.

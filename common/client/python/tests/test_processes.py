@@ -47,6 +47,18 @@ def test_ctrl_c_ends_a_program_that_watches_under_a_lock(node, start):
     assert node.claims("job") == 0
 
 
+def test_a_blocked_signal_waits_for_the_program(start):
+    program = start(
+        python("""
+        with db.register("web", "192.0.2.1:80"):
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            os.kill(os.getpid(), signal.SIGTERM)
+            print(signal.sigwait([signal.SIGTERM]) == signal.SIGTERM)
+        """)
+    )
+    assert program.finish() == (0, "True\n", "")
+
+
 def test_an_exit_releases_what_is_held_and_prints_nothing(db, node, start):
     program = start(
         python(f"""
