@@ -48,15 +48,18 @@ impl FromPyObject<'_, '_> for Seconds {
     }
 }
 
-/// A lease: its id as `distdbctl` prints it, or an object that has this text as `id`.
+/// A lease: its id as `distdbctl` prints it, or the Lease, Lock, Run or Item that renews it.
 pub(crate) struct Lease(pub(crate) LeaseId);
 
 impl FromPyObject<'_, '_> for Lease {
     type Error = PyErr;
 
     fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
-        let id = value.extract::<String>().or_else(|_| value.getattr("id")?.extract::<String>());
-        let id = id.map_err(|_| wrong_type("a lease is a Lease or its id as str", &value))?;
+        let of_guard = |_| value.getattr("_native")?.getattr("lease")?.extract::<String>();
+        let id = value.extract::<String>().or_else(of_guard);
+        let id = id.map_err(|_| {
+            wrong_type("a lease is its id, a Lease, a Lock, a Run or an Item", &value)
+        })?;
         let wrong = |_| PyValueError::new_err(format!("a lease's id is hexadecimal, not {id:?}"));
         Ok(Self(LeaseId(u64::from_str_radix(&id, 16).map_err(wrong)?)))
     }

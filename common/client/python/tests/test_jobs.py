@@ -90,3 +90,12 @@ def test_a_program_waits_for_a_scripts_run_and_then_finds_the_job_done(db, node,
     eventually(lambda: node.claims("once/report") == 2)
     script.finish()
     assert isinstance(run.exception(PATIENCE), distdb.AlreadyDone)
+
+
+def test_a_key_goes_with_the_guard_that_is_given_as_its_lease(db):
+    db.queue("jobs").push("work")
+    for guard in (db.queue("jobs").take(), db.lock("job"), db.once("report", 60), db.lease()):
+        with guard:
+            db.put("progress", "1", lease=guard)
+            assert db.get("progress").lease == guard.lease
+        eventually(lambda: db.get("progress") is None)

@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 from os import PathLike
 from types import GenericAlias
-from typing import Any, Generic, Literal, Protocol, TypeVar, final
+from typing import Any, Generic, Literal, TypeVar, final
 
 from typing_extensions import TypeAlias
 
+from ._base import Leased
 from ._errors import Error
 from ._results import Changes, Entries, Entry, Event, Leader, TxnResult
 
@@ -23,13 +24,9 @@ __all__ = [
     "Wakeups",
 ]
 
-class _HasId(Protocol):
-    @property
-    def id(self) -> str: ...
-
 _T_co = TypeVar("_T_co", covariant=True)
 _Value: TypeAlias = str | bytes | bytearray
-_Lease: TypeAlias = str | _HasId
+_Lease: TypeAlias = str | Leased
 _Relation: TypeAlias = Literal["==", "!=", "<", "<=", ">", ">="]
 
 VERSION: str
