@@ -64,8 +64,10 @@ impl Follower {
 
 #[pymethods]
 impl Follower {
-    fn get<'py>(&self, py: Python<'py>, key: String) -> PyResult<Bound<'py, PyAny>> {
-        self.copy(py)?.reader.get(&key).to_python(py)
+    fn get<'py>(&self, py: Python<'py>, key: Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        let copy = self.copy(py)?;
+        // As in a dict, what can't be a key is absent.
+        key.extract::<String>().ok().and_then(|key| copy.reader.get(&key)).to_python(py)
     }
 
     fn len(&self, py: Python<'_>) -> PyResult<usize> {

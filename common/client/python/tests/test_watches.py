@@ -95,3 +95,10 @@ def test_a_closed_follower_refuses_reads_and_ends_waits(db, background):
     assert isinstance(changed.exception(PATIENCE), distdb.Closed)
     with pytest.raises(distdb.Closed):
         flags.get("flags/a")
+
+
+@pytest.mark.parametrize("key", [None, 1, "\udc80"])
+def test_a_follower_lacks_what_cannot_be_a_key(db, key):
+    with db.follow("flags/") as flags:
+        assert key not in flags
+        assert flags.get(key, "default") == "default"
