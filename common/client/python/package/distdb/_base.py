@@ -44,9 +44,12 @@ class Client(Wrapper[_native.Client]):
         """Creates a client. Its first request connects.
 
         `socket` is the path of a node's socket, or a list of paths to fail over between. Without
-        it, the client chooses its node as distdbctl does, for example by DISTDB_NODE. A request is
-        retried for `timeout` seconds. With `session`, each read is at least as new as all that
-        this client has seen. `daemon_user` names a further user whose socket the client trusts.
+        it, the client chooses its node as distdbctl does, by DISTDB_SOCKET or DISTDB_NODE. Without
+        those, it takes the only socket of this machine, and raises Unavailable if there is none.
+
+        A request is retried for `timeout` seconds. With `session`, each read is at least as new as
+        all that this client has seen. `daemon_user` names a further user whose socket the client
+        trusts.
         """
         # The extension module must not call a `__fspath__` that is written in Python.
         if isinstance(socket, PathLike):

@@ -1,4 +1,4 @@
-"""The client for asyncio. It has the methods of `distdb.Client`, as coroutines.
+"""The client for asyncio. It has the methods of `distdb.Client`; those that wait are coroutines.
 
     db = distdb.aio.Client()
     async with db.lock("deploy") as lock:
@@ -124,7 +124,8 @@ class Watch(_Stream[Event], _base.Watch):
     """A `distdb.Watch` for `async for`.
 
     It sees all writes that this process starts after calling `Client.watch`. Await that call to be
-    sure of other processes' writes, too.
+    sure of other processes' writes, too. Until it has begun or is awaited, the requests of all
+    clients in this process wait for it, even beyond their timeout.
     """
 
     async def next_changes(self, timeout: float | None = None) -> Changes:
