@@ -101,13 +101,15 @@ async def test_a_cancelled_wait_leaves_the_queue_of_the_lock(adb, node):
 @in_event_loop
 @pytest.mark.parametrize("is_woken", [False, True])
 async def test_a_cancellation_just_as_a_lock_is_granted_releases_it(adb, db, node, is_woken):
-    waiting = asyncio.create_task(adb.elect("job", "me", LONG))
-    await asyncio.sleep(0)
+    with db.lock("job", LONG):
+        waiting = asyncio.create_task(adb.elect("job", "me", LONG))
+        await asyncio.sleep(0)
     # The loop is blocked, so the task can't receive the lock.
     eventually(lambda: db.leader("job") == b"me")
     assert node.claims("job") == 1
     if is_woken:
-        # One turn of the loop completes the task's future, and does not yet run the task.
+        # This task runs first in each turn. The first turn completes the other's future.
+        await asyncio.sleep(0)
         await asyncio.sleep(0)
     kept = await cancel(waiting)
     async with adb.lock("job", wait=PATIENCE):
@@ -128,12 +130,14 @@ async def test_a_cancellation_at_any_moment_leaves_no_lock_held(adb):
 
 
 @in_event_loop
-async def test_a_cancellation_just_as_an_item_is_taken_uses_no_try(adb, node):
+async def test_a_cancellation_just_as_an_item_is_taken_uses_no_try(adb, db, node):
     jobs = adb.queue("jobs")
     await jobs.push("work")
     free = node.ctl("queue", "list", "jobs")
-    taking = asyncio.create_task(jobs.take(ttl=LONG))
-    await asyncio.sleep(0)
+    with db.queue("jobs").take(ttl=LONG) as item:
+        taking = asyncio.create_task(jobs.take(ttl=LONG))
+        await asyncio.sleep(0)
+        item.release()
     eventually(lambda: node.ctl("queue", "list", "jobs") != free)
     await cancel(taking)
     async with jobs.take(wait=PATIENCE) as item:
