@@ -7,7 +7,7 @@
 //! The sockets are in an epoll set of their own, because tokio would also poll each one for
 //! writability. Then every reply that a client reads would wake the event loop.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IoSliceMut, Write};
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -16,14 +16,16 @@ use std::task::{Poll, Waker};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use rustc_hash::FxHashMap;
-use rustix::buffer::spare_capacity;
-use rustix::net::{RecvFlags, recv};
+use rustix::net::{RecvFlags, RecvMsg, ReturnFlags, recvmsg};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::coop;
 
 /// The most events that one poll returns.
 const EVENTS_MAX: usize = 128;
+
+/// The most bytes of one read. The space for them is zeroed first.
+const READ_BYTES_MAX: usize = 64 * 1024;
 
 /// What every socket is polled for. An event is reported once, when it occurs (edge-triggered).
 const INTEREST: EpollFlags =
@@ -149,20 +151,31 @@ impl ClientSocket {
 
     /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the client's input.
     pub(super) async fn read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        let space = buffer.capacity() - buffer.len();
         coop::consume_budget().await;
         loop {
             self.until(READABLE, |state| &mut state.reader).await;
-            let read = recv(&self.stream, spare_capacity(buffer), RecvFlags::empty());
-            let read = read.map(|(count, _)| count).map_err(io::Error::from);
-            // A short read has emptied the socket, which saves the read that would show it.
-            if !read.as_ref().is_ok_and(|count| *count == space) {
-                self.with_state(|state| state.ready.remove(EpollFlags::EPOLLIN));
-            }
-            if !read.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
-                return read;
+            match self.try_read(buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                read => return read,
             }
         }
+    }
+
+    fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        let filled = buffer.len();
+        let space = READ_BYTES_MAX.min(buffer.capacity() - filled);
+        buffer.resize(filled + space, 0);
+        let parts = &mut [IoSliceMut::new(&mut buffer[filled..])];
+        let read = recvmsg(&self.stream, parts, &mut Default::default(), RecvFlags::empty());
+        buffer.truncate(filled + read.as_ref().map_or(0, |read| read.bytes));
+        // A short read has emptied the socket, which saves the read that would show it. But a read
+        // also ends at bytes that came with a file descriptor, which the kernel then discards.
+        let may_have_more =
+            |read: &RecvMsg| read.bytes == space || read.flags.contains(ReturnFlags::CTRUNC);
+        if !read.as_ref().is_ok_and(may_have_more) {
+            self.with_state(|state| state.ready.remove(EpollFlags::EPOLLIN));
+        }
+        Ok(read?.bytes)
     }
 
     /// Waits until the client has closed its sending side.

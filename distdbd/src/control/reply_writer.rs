@@ -370,7 +370,7 @@ impl ReplyWriter {
                     self.flow.note_read();
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.stream.writable().await?
+                    self.stream.writable().await?;
                 }
                 Err(error) => return Err(error),
             }

@@ -1,5 +1,8 @@
 use std::collections::BTreeSet;
+use std::io::IoSlice;
+use std::os::fd::AsRawFd;
 
+use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -173,4 +176,23 @@ async fn a_panic_after_a_wait_is_caught() {
     };
     assert!(catch_panic::<()>(pin!(fails)).await.is_err());
     assert_eq!(catch_panic(pin!(async { 7 })).await.ok(), Some(7));
+}
+
+/// The kernel ends a read at bytes that came with a descriptor, although more are waiting.
+#[tokio::test]
+async fn a_request_behind_one_with_a_descriptor_is_read() {
+    let (mut theirs, mut driver, _) = connect();
+    let line = b"{\"id\":1,\"op\":\"live\"}\n";
+    let _opened = driver.recv().await;
+    theirs.writable().await.expect("it is open");
+    let file = tempfile::tempfile().expect("a file");
+    let descriptors = [file.as_raw_fd()];
+    let descriptor = [ControlMessage::ScmRights(&descriptors)];
+    sendmsg::<()>(theirs.as_raw_fd(), &[IoSlice::new(line)], &descriptor, MsgFlags::empty(), None)
+        .expect("it is sent");
+    theirs.write_all(line).await.expect("it is sent");
+    for _ in 0..2 {
+        let input = tokio::time::timeout(Duration::from_secs(30), driver.recv()).await;
+        assert!(matches!(input, Ok(Some(ClientInput::Request { .. }))), "{input:?}");
+    }
 }
