@@ -35,7 +35,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn library(&self) -> library::Client {
+    pub(crate) fn rust_client(&self) -> library::Client {
         let mut shared = lock(&self.shared);
         if let Some(Ok(client)) = shared.as_ref().map(ProcessLocal::get) {
             return client.with_timeout(self.timeout);
@@ -50,7 +50,7 @@ impl Client {
         T: ToPython + Send,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        Task::spawn(py, work(self.library()))
+        Task::spawn(py, work(self.rust_client()))
     }
 
     fn acquire(
@@ -259,7 +259,7 @@ impl Client {
             Keys::Between(start, end) => Watch::between(&start, &end),
         };
         let watch = watch.with(start, Watch::from).with_flag(previous, Watch::previous);
-        let client = self.library();
+        let client = self.rust_client();
         Task::spawn_watch(py, async move { client.watch(watch).await.map(Stream::of_watcher) })
     }
 
@@ -374,7 +374,7 @@ impl Client {
             .ttl(Seconds::to_duration(ttl)?)
             .with(wait, |once, wait| once.wait(wait.0));
         let runtime = Runtime::current(py)?;
-        let client = self.library();
+        let client = self.rust_client();
         Task::spawn(py, async move {
             let run = client.once(once, period.0).await?.ok_or(Failure::AlreadyDone)?;
             let token = run.token();

@@ -36,7 +36,7 @@ const CLOSED: Failure = Failure::Closed("following");
 impl Follower {
     /// Returns a task whose result is a loaded follower.
     pub(crate) fn start(py: Python<'_>, client: Client, prefix: String) -> PyResult<Task> {
-        let library = client.library();
+        let library = client.rust_client();
         Task::spawn(py, async move {
             let reader = library.follow(&prefix).await?;
             let waiter = reader.clone().into();

@@ -25,7 +25,7 @@ impl Queue {
     }
 
     fn open(&self) -> Result<distdb_client::tokio::Queue, Failure> {
-        Ok(self.client.library().queue(&self.name)?)
+        Ok(self.client.rust_client().queue(&self.name)?)
     }
 }
 
