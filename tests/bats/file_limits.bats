@@ -28,12 +28,28 @@ repeated() {
     done
 }
 
-@test "a value that holds itself many times is not compared to the end" {
-    doubled='{% set a = (1,) %}{% set b = (1,) %}'
+# Each expression runs out of steps, which takes seconds, on two values that hold themselves often.
+run_out_of_steps() {
+    local use doubled='{% set a = (1,) %}{% set b = (1,) %}'
     doubled+=$(repeated 60 '{% set a = (a, a) %}{% set b = (b, b) %}')
-    for use in 'a == b' 'a != b != 1' 'a in [b]' '[a] | select("eq", b)' '{a: 1}' '{1: 1, 2: 2}[a]'; do
+    for use; do
         is_refused steps render --jinja <(echo "$doubled{{ $use }}") - --once
     done
+}
+
+@test "a value that holds itself many times is not compared to the end" {
+    run_out_of_steps 'a == b' 'a != b != 1'
+}
+
+@test "a value that holds itself many times is not searched for to the end" {
+    run_out_of_steps 'a in [b]' '[a] | select("eq", b)'
+}
+
+@test "a value that holds itself many times is not read to the end as a key" {
+    run_out_of_steps '{a: 1}' '{1: 1, 2: 2}[a]'
+}
+
+@test "a list can't be doubled without a limit" {
     for twice in 'a + a' 'a * 2' 'a | chain(a)'; do
         echo "{% set a = [1] %}$(repeated 60 "{% set a = $twice %}"){{ a == a + [] }}" >template
         is_refused 'limited to 1000000 items' render --jinja template - --once
