@@ -21,7 +21,7 @@ use crate::cluster::members::Member;
 use crate::cluster::membership::{Membership, Record};
 use crate::config::{Config, Keeping};
 use crate::modes::broadcast::message::Message;
-use crate::modes::broadcast::peer_links::BroadcastPeer;
+use crate::modes::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::modes::broadcast::prefix_deletion::KEYS_MAX;
 use crate::modes::broadcast::{BroadcastReplica, Effects, ReplicaWithMembership};
 use crate::step::{Input, RequestId};
@@ -121,6 +121,17 @@ fn the_invariants_hold_after_a_stop_during_a_repair() {
     assert!(node.replica.sync.is_under_way());
     node.step(now, Input::Stop, &mut Effects::default());
     assert_eq!(node.replica.check_invariants(), Ok(()));
+}
+
+/// A writer that restarts forgets which of its writes were lost, so only the hashes show the gap.
+#[test]
+fn a_copy_that_differs_is_merged_without_a_missed_write() {
+    let mut node = restored(Store::default());
+    let donor = BroadcastPeer::new("a".parse().expect("a name"), Incarnation(1));
+    let donor = BroadcastPeer { ready: true, agreement: CopyAgreement::Differs, ..donor };
+    node.replica.links.connect(NodeId(1), donor);
+    assert_eq!(node.replica.links.missed(NodeId(1)), 0);
+    assert_eq!(node.replica.peers_to_merge().count(), 1);
 }
 
 #[cfg(debug_assertions)]
