@@ -73,6 +73,22 @@ fn what_cant_be_followed_or_registered_is_refused() -> TestResult {
 }
 
 #[test]
+fn a_follower_is_not_current_while_some_of_its_keys_are_in_another_mode() -> TestResult {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = connect(&cluster, 0)?;
+    client.put("p/a", "1")?;
+    let follower = client.follow("p/")?;
+    for mode in ["causal", "broadcast"] {
+        let prefix = format!("p/{mode}/");
+        assert!(distdbctl(&cluster, 0, &["mode", "set", &prefix, mode]).status()?.success());
+        eventually("it says so", || !follower.is_current() && follower.is_empty());
+        assert!(distdbctl(&cluster, 0, &["mode", "set", &prefix, "raft"]).status()?.success());
+        eventually("it recovers", || follower.is_current() && follower.len() == 1);
+    }
+    Ok(())
+}
+
+#[test]
 fn without_a_majority_a_follower_starts_stale_and_says_so() -> TestResult {
     let mut cluster = LocalCluster::start(3, Mode::Raft);
     let client = connect(&cluster, 0)?;

@@ -12,14 +12,16 @@
 //! user may read all keys with the prefix. A client without a sentinel instead compares its copy
 //! with a checksum from the node every few seconds.
 //!
+//! The watch of the keys reports only raft mode, and a longer prefix may leave that mode at any time.
+//! So a third watch, the *mode watch*, starts at a revision that never comes. It gets no change in
+//! raft mode, but the node tells it of every other mode that the prefix has or gains.
+//!
 //! # Invariants
 //!
 //! - The copy has all changes of a revision, or none.
 //! - During an outage the copy is kept. It is dropped only if the cluster goes on without this
-//!   client, because the user has lost the permission or the node was removed.
-//!
-//! *Not done*: if a longer prefix leaves raft mode, its keys are missing until the next list, which
-//! then fails.
+//!   client, because the user has lost the permission, the node was removed, or some of the keys
+//!   have left raft mode.
 
 mod copy;
 #[cfg(test)]
@@ -57,8 +59,11 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 /// timeout error, which gives the reason.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// The request id of a [`CopyCheck`]. The watches on the same connection have the ids 0 and 1.
-const CHECK_ID: u64 = 2;
+/// The request id of a [`CopyCheck`]. The watches on the same connection have the ids 0 to 2.
+const CHECK_ID: u64 = 3;
+
+/// The revision at which the mode watch starts.
+const NEVER: u64 = i64::MAX as u64;
 
 /// An event that [`Follow`] reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,7 +124,7 @@ struct Listing {
 
 #[derive(Debug)]
 struct Watching {
-    /// The sentinel, if there is one, and then the watch of the keys.
+    /// The sentinel, if there is one, then the mode watch, and then the watch of the keys.
     watches: Watches,
     has_sentinel: bool,
     /// Whether the list was linearizable, and no outage has followed. The copy is then current as
@@ -202,9 +207,7 @@ impl Follow {
         let FollowPhase::Listing(listing) = &mut self.phase else { return Ok(()) };
         let reply = decode::reply::<List>(line)?;
         if reply.header.mode != Some(Mode::Raft) {
-            let message = format!("can't follow {:?}: not all keys are in raft mode", self.prefix);
-            let failure = Failure::new(ErrorCode::ModeMismatch, message);
-            return Err(failure.with_hint("use a watch for keys in other modes").into());
+            return Err(outside_raft_mode(&self.prefix));
         }
         let revision = *listing.revision.get_or_insert(reply.header.revision.unwrap_or(0));
         listing.items.extend(reply.result.expect("a success has a result").items);
@@ -236,6 +239,9 @@ impl Follow {
             let key = Key::try_from(self.prefix.as_str()).or_else(|_| Key::try_from("\u{10ffff}"));
             requests.push(Request::Watch(Watch::new(Selection::Key(key.expect("it is a key")))));
         }
+        let mut modes = Watch::new(Selection::Prefix(self.prefix.clone()));
+        modes.from = Some(NEVER);
+        requests.push(Request::Watch(modes));
         // Unlike `watch`, `watch_range` reports the version and the lease of each key.
         let mut keys = WatchRange::new(Span::prefix(&self.prefix));
         keys.from = Some(revision + 1);
@@ -279,7 +285,8 @@ impl Follow {
             }
             FollowPhase::Paused(..) => return Ok(()),
         }
-        let is_shut_out = matches!(code, Some(ErrorCode::Denied | ErrorCode::Removed));
+        let is_shut_out =
+            matches!(code, Some(ErrorCode::Denied | ErrorCode::Removed | ErrorCode::ModeMismatch));
         if is_shut_out && !is_transient && self.copy.take().is_some() {
             self.emit(Event::Dropped(error.clone()));
         }
@@ -318,10 +325,15 @@ impl Follow {
         else {
             unreachable!("the watches run only after a list");
         };
-        let keys = usize::from(watching.has_sentinel);
+        let modes = usize::from(watching.has_sentinel);
+        let keys = modes + 1;
         let node_revision = watching.node_revision;
         let mut update = None;
         match event {
+            Changes(watch, _) if watch == modes => return Err(outside_raft_mode(&self.prefix)),
+            Begun(_, begun) if !begun.state.is_empty() => {
+                return Err(outside_raft_mode(&self.prefix));
+            }
             Changes(watch, changes) if watch == keys => update = copy.apply(changes)?,
             Progress(watch, revision) if watch == keys => update = copy.advance(revision),
             Begun(watch, _) if watch == keys && watching.is_fresh => self.become_current(),
@@ -390,6 +402,12 @@ impl Follow {
         }
         Ok(())
     }
+}
+
+fn outside_raft_mode(prefix: &str) -> Error {
+    let message = format!("can't follow {prefix:?}: not all keys are in raft mode");
+    let failure = Failure::new(ErrorCode::ModeMismatch, message);
+    failure.with_hint("use a watch for keys in other modes").into()
 }
 
 impl Machine for Follow {

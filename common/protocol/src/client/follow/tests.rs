@@ -33,7 +33,7 @@ fn only_the_first_copy_may_be_stale() {
     script.line(page(7, &[("p/a", 3)]));
     script.confirm_watches(7);
     assert!(script.keys.contains_key("p/a") && !script.is_current);
-    script.line(json!({ "id": 1, "progress": 7 }));
+    script.line(json!({ "id": 2, "progress": 7 }));
     assert!(script.is_current);
     script.line(ended("compacted"));
     for _ in 0..20 {
@@ -67,6 +67,25 @@ fn keys_outside_raft_mode_are_refused() {
 }
 
 #[test]
+fn the_copy_is_dropped_when_keys_leave_raft_mode() {
+    let mut script = Script::following(&[("p/a", 3)]);
+    script.line(json!({ "id": 1, "events": [], "revision": 0, "mode": "causal" }));
+    assert!(script.keys.is_empty() && !script.is_current);
+}
+
+#[test]
+fn the_copy_is_dropped_if_keys_have_left_raft_mode_during_an_outage() {
+    let mut script = Script::following(&[("p/a", 3)]);
+    script.follow.on_error(at(0), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
+    script.wait(200);
+    script.line(begun(0, 8));
+    let mut widened = begun(1, 8);
+    widened["result"]["state"] = json!(["broadcast"]);
+    script.line(widened);
+    assert!(script.keys.is_empty() && !script.is_current);
+}
+
+#[test]
 fn after_an_outage_the_copy_is_current_only_once_it_has_caught_up() {
     let mut script = Script::following(&[("p/a", 3)]);
     script.follow.on_error(at(0), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
@@ -83,7 +102,7 @@ fn after_an_outage_the_copy_is_current_only_once_it_has_caught_up() {
 fn a_node_that_is_behind_causes_a_list_only_if_the_revision_never_existed() {
     for (code, lists) in [("behind", 1), ("bad_request", 2)] {
         let mut script = Script::following(&[]);
-        script.line(json!({ "id": 1, "progress": 5 }));
+        script.line(json!({ "id": 2, "progress": 5 }));
         assert_eq!(script.revision, 7);
         let mut reply = refusal(code);
         reply["id"] = json!(CHECK_ID);
@@ -99,12 +118,13 @@ fn a_user_who_may_read_only_some_keys_compares_checksums() {
     script.line(ended("denied"));
     script.line(page(7, &[("p/a", 3)]));
     script.line(begun(0, 7));
+    script.line(begun(1, 7));
     assert_eq!(script.keys.len(), 1);
     for _ in 0..2 {
-        script.answer_comparison(0, &[("p/a", 3)]);
+        script.answer_comparison(1, &[("p/a", 3)]);
         assert_eq!(script.lists(), 2);
     }
-    script.answer_comparison(0, &[("p/a", 3), ("p/c", 5)]);
+    script.answer_comparison(1, &[("p/a", 3), ("p/c", 5)]);
     assert_eq!(script.lists(), 3);
     script.line(refusal("denied"));
     assert!(script.keys.is_empty() && !script.is_current);
@@ -113,9 +133,9 @@ fn a_user_who_may_read_only_some_keys_compares_checksums() {
 #[test]
 fn with_a_sentinel_it_compares_only_once() {
     let mut script = Script::following(&[("p/a", 3)]);
-    script.answer_comparison(1, &[("p/a", 3)]);
+    script.answer_comparison(2, &[("p/a", 3)]);
     let sent = script.sent.len();
-    script.stay_idle(1, 20);
+    script.stay_idle(2, 20);
     assert_eq!((script.sent.len(), script.is_current), (sent, true));
 }
 
@@ -196,8 +216,9 @@ impl Script {
     }
 
     fn confirm_watches(&mut self, revision: u64) {
-        self.line(begun(0, revision));
-        self.line(begun(1, revision));
+        for watch in 0..3 {
+            self.line(begun(watch, revision));
+        }
     }
 
     /// Lets time pass, with a progress notification each second for the watch with the id `watch`.
@@ -268,7 +289,7 @@ fn put(key: &str, revision: u64) -> Json {
     let meta = json!({ "create_revision": 1, "mod_revision": revision, "version": 2 });
     let event =
         json!({ "type": "put", "key": key, "value": "v", "revision": revision, "meta": meta });
-    json!({ "id": 1, "events": [event], "revision": revision })
+    json!({ "id": 2, "events": [event], "revision": revision })
 }
 
 fn refusal(code: &str) -> Json {
