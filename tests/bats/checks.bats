@@ -85,6 +85,12 @@ left_out() {
     grep -x rehearsal made
 }
 
+@test "the end of a run repeats the tests that have failed, and why" {
+    stand_in make '[ "$1" != test ] || { printf "%s\n" "not ok 1 a" "# why" "ok 2 b" "FAILED tests/c.py::d - why"; exit 1; }'
+    expect 1 ci
+    [ "$(tail -n 4 <<<"$output" | sed '$d')" = $'failure: not ok 1 a\nfailure: # why\nfailure: FAILED tests/c.py::d - why' ]
+}
+
 @test "the checks of a commit leave nothing out: a missing tool fails them" {
     uid=1000 expect 0 ci
     refute grep -E 'soak|rehearsal' made
