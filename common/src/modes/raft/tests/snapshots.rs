@@ -32,6 +32,24 @@ fn a_log_that_a_snapshot_contradicts_goes() {
     assert!(cluster.raft(2).term() >= 3, "it is in the term of its last entry, or a later one");
 }
 
+/// A snapshot of a later term deposes a leader that has just collected puts for one entry.
+#[test]
+fn the_puts_of_an_open_batch_are_answered_after_a_snapshot() {
+    let mut cluster = Cluster::led(3);
+    let ids = |sequence| [1, 2].map(|connection| RequestId { connection, sequence });
+    let call = Call::new(Request::put(key(), Value::try_from(vec![b'v']).expect("short")));
+    let puts = |sequence| ids(sequence).map(|id| Input::Request { id, call: call.clone() });
+    let entries = cluster.log(1).len();
+    cluster.step_all(1, puts(1).into());
+    assert_eq!(cluster.log(1).len(), entries + 1, "two puts share an entry");
+    cluster.step_all(1, puts(2).into_iter().chain([received(snapshot(9, 20))]).collect());
+    assert!(!cluster.raft(1).leads());
+    for id in ids(2) {
+        let Some(Answer::Reply(_, Err(failure))) = cluster.answer(id) else { panic!("{id:?}") };
+        assert_eq!(failure.applied, Some(distdb_protocol::ops::failure::Applied::Unknown));
+    }
+}
+
 /// A snapshot that is older than the state changes nothing (R18).
 #[test]
 fn an_old_snapshot_is_ignored() {
