@@ -78,13 +78,17 @@ fn a_follower_is_not_current_while_some_of_its_keys_are_in_another_mode() -> Tes
     let client = connect(&cluster, 0)?;
     client.put("p/a", "1")?;
     let follower = client.follow("p/")?;
-    for mode in ["causal", "broadcast"] {
-        let prefix = format!("p/{mode}/");
-        assert!(distdbctl(&cluster, 0, &["mode", "set", &prefix, mode]).status()?.success());
-        eventually("it says so", || !follower.is_current() && follower.is_empty());
-        assert!(distdbctl(&cluster, 0, &["mode", "set", &prefix, "raft"]).status()?.success());
-        eventually("it recovers", || follower.is_current() && follower.len() == 1);
-    }
+    let set_mode = |mode| distdbctl(&cluster, 0, &["mode", "set", "p/fast/", mode]).status();
+    assert!(set_mode("causal")?.success());
+    eventually("it says so", || !follower.is_current());
+    assert!(set_mode("raft")?.success());
+    eventually("it recovers", || follower.is_current());
+    assert!(set_mode("broadcast")?.success());
+    eventually("it says so again", || !follower.is_current());
+    client.put("p/fast/b", "2")?;
+    client.put("p/c", "3")?;
+    eventually("it has the keys of both modes", || follower.len() == 3);
+    assert!(!follower.is_current());
     Ok(())
 }
 

@@ -1,8 +1,7 @@
 //! Keeps the catalog of services up to date, with the machine [`Follow`].
 //!
 //! During an outage, queries are answered from the last known state. But if the server has lost its
-//! permission or its member, or some services have left raft mode, the cluster goes on without it,
-//! and they are answered with SERVFAIL.
+//! permission or its member, the cluster goes on without it, and they are answered with SERVFAIL.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

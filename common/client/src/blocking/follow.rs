@@ -53,8 +53,8 @@ impl Client {
 ///
 /// The copy stays current through restarts, compactions and restores. During an outage it keeps its
 /// last state, and [`Follower::is_current`] is `false`. It has only the keys that the user may
-/// read, so it becomes empty if the user loses the permission. It is also empty, and not current,
-/// if the node is removed, or while a part of the prefix is outside raft mode.
+/// read, so it becomes empty if the user loses the permission, or if the node is removed. If a part
+/// of the prefix leaves raft mode, the copy is not current, and is reloaded every 4 seconds.
 ///
 /// Clones share the copy. Its updates stop when the last clone is dropped.
 #[derive(Debug, Clone)]

@@ -14,14 +14,14 @@
 //!
 //! The watch of the keys reports only raft mode, and a longer prefix may leave that mode at any time.
 //! So a third watch, the *mode watch*, starts at a revision that never comes. It gets no change in
-//! raft mode, but the node tells it of every other mode that the prefix has or gains.
+//! raft mode, but the node tells it of every other mode that the prefix has or gains. While it has
+//! one, the copy is not current, and the keys are listed every few seconds instead.
 //!
 //! # Invariants
 //!
 //! - The copy has all changes of a revision, or none.
 //! - During an outage the copy is kept. It is dropped only if the cluster goes on without this
-//!   client, because the user has lost the permission, the node was removed, or some of the keys
-//!   have left raft mode.
+//!   client, because the user has lost the permission or the node was removed.
 
 mod copy;
 #[cfg(test)]
@@ -52,7 +52,8 @@ use crate::time::Time;
 /// The pause between a failure and the next list.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The time between two comparisons of the copy with the node's checksum.
+/// The time between two comparisons of the copy with the node's checksum, and between two lists of
+/// keys that are not all in raft mode.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The client waits this much longer than the node for a page, so that it gets the node's own
@@ -120,6 +121,8 @@ struct Listing {
     items: Vec<Item>,
     /// The revision of the first page, at which all pages are read.
     revision: Option<u64>,
+    /// Whether a page has covered keys outside raft mode. The list then has no revision.
+    has_other_modes: bool,
 }
 
 #[derive(Debug)]
@@ -192,7 +195,8 @@ impl Follow {
     fn begin_list(&mut self, now: Time, kind: ListKind) {
         let read = (kind == ListKind::Stale).then_some(Read::Stale);
         let request = Request::List(Range { prefix: self.prefix.clone(), read, ..Range::new() });
-        let listing = Listing { kind, request, sent_at: now, items: Vec::new(), revision: None };
+        let (items, revision, has_other_modes) = (Vec::new(), None, false);
+        let listing = Listing { kind, request, sent_at: now, items, revision, has_other_modes };
         self.send(None, listing.request.clone());
         self.phase = FollowPhase::Listing(Box::new(listing));
     }
@@ -206,7 +210,8 @@ impl Follow {
     fn on_page(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         let FollowPhase::Listing(listing) = &mut self.phase else { return Ok(()) };
         let reply = decode::reply::<List>(line)?;
-        if reply.header.mode != Some(Mode::Raft) {
+        listing.has_other_modes |= reply.header.mode != Some(Mode::Raft);
+        if listing.has_other_modes && self.may_fail {
             return Err(outside_raft_mode(&self.prefix));
         }
         let revision = *listing.revision.get_or_insert(reply.header.revision.unwrap_or(0));
@@ -217,12 +222,18 @@ impl Follow {
             self.send(None, request);
             return Ok(());
         }
-        let kind = listing.kind;
+        let Listing { kind, has_other_modes, .. } = **listing;
         let items = std::mem::take(&mut listing.items);
-        let update = self.copy.get_or_insert_default().replace(items, revision);
+        let copy = self.copy.get_or_insert_default();
+        let update = copy.replace(items, if has_other_modes { copy.revision() } else { revision });
         self.may_fail = false;
         self.failing_since = None;
         self.emit(Event::Loaded(update));
+        if has_other_modes {
+            self.become_outdated(outside_raft_mode(&self.prefix));
+            self.reload_at(now + COMPARE_INTERVAL, ListKind::Linearizable);
+            return Ok(());
+        }
         if kind == ListKind::Stale {
             let message = "the cluster does not answer, so the keys are those of the local node";
             self.become_outdated(Failure::new(ErrorCode::NoQuorum, message).into());
@@ -285,8 +296,7 @@ impl Follow {
             }
             FollowPhase::Paused(..) => return Ok(()),
         }
-        let is_shut_out =
-            matches!(code, Some(ErrorCode::Denied | ErrorCode::Removed | ErrorCode::ModeMismatch));
+        let is_shut_out = matches!(code, Some(ErrorCode::Denied | ErrorCode::Removed));
         if is_shut_out && !is_transient && self.copy.take().is_some() {
             self.emit(Event::Dropped(error.clone()));
         }

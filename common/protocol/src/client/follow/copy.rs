@@ -31,6 +31,10 @@ pub(super) struct PrefixCopy {
 }
 
 impl PrefixCopy {
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// Replaces the copy with a list, and returns the differences.
     pub(super) fn replace(&mut self, listed: Vec<Item>, revision: u64) -> Update {
         let mut old = std::mem::take(self).items;

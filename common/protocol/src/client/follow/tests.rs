@@ -67,14 +67,25 @@ fn keys_outside_raft_mode_are_refused() {
 }
 
 #[test]
-fn the_copy_is_dropped_when_keys_leave_raft_mode() {
+fn while_keys_are_outside_raft_mode_the_copy_is_polled_and_not_current() {
     let mut script = Script::following(&[("p/a", 3)]);
     script.line(json!({ "id": 1, "events": [], "revision": 0, "mode": "causal" }));
-    assert!(script.keys.is_empty() && !script.is_current);
+    assert!(script.keys.len() == 1 && !script.is_current);
+    script.wait(300);
+    let mut mixed = page(2, &[("p/a", 3), ("p/causal/b", 1)]);
+    mixed["header"]["mode"] = json!("causal");
+    script.line(mixed);
+    script.wait(3_000);
+    assert_eq!((script.keys.len(), script.revision, script.lists()), (2, 7, 2));
+    assert!(!script.is_current);
+    script.wait(1_000);
+    script.line(page(9, &[("p/a", 3)]));
+    script.confirm_watches(9);
+    assert!(script.keys.len() == 1 && script.is_current);
 }
 
 #[test]
-fn the_copy_is_dropped_if_keys_have_left_raft_mode_during_an_outage() {
+fn keys_that_have_left_raft_mode_during_an_outage_are_noticed() {
     let mut script = Script::following(&[("p/a", 3)]);
     script.follow.on_error(at(0), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
     script.wait(200);
@@ -82,7 +93,8 @@ fn the_copy_is_dropped_if_keys_have_left_raft_mode_during_an_outage() {
     let mut widened = begun(1, 8);
     widened["result"]["state"] = json!(["broadcast"]);
     script.line(widened);
-    assert!(script.keys.is_empty() && !script.is_current);
+    script.wait(300);
+    assert_eq!((script.lists(), script.is_current), (2, false));
 }
 
 #[test]
