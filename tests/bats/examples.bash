@@ -70,8 +70,9 @@ run_example() {
     background bash -ec 'example "$@"' - "$1" "$home" >"$home.log" 2>&1
     wait "$helper" || status=$?
     # Not all are in the process group: those of `make cluster` and the commands of `lock` aren't.
-    grep -lsFzx "EXAMPLE=$home" /proc/[0-9]*/environ | cut -d/ -f3 | xargs -r kill -KILL 2>/dev/null
-    kill -KILL -- "-$helper" 2>/dev/null
+    # Any of them may have ended by itself before it is killed.
+    grep -lsFzx "EXAMPLE=$home" /proc/[0-9]*/environ | cut -d/ -f3 | xargs -r kill -KILL 2>/dev/null || true
+    kill -KILL -- "-$helper" 2>/dev/null || true
     [ $status = 0 ] || { head -n 1 "$1" && tail -n 20 "$home.log" "$home/.printed"; }
     return $status
 }
