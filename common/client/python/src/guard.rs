@@ -163,7 +163,7 @@ async fn own(
         biased;
         request = end_request => request.ok(),
         // The exit has interrupted a daemon thread. Dropping its item would use a try.
-        _ = is_exiting.changed() => {
+        _ = async { is_exiting.wait_for(|is_exiting| *is_exiting).await.is_ok() } => {
             is_item.then(|| EndRequest { outcome: Outcome::Release, reply: oneshot::channel().0 })
         }
         () = report_loss => None,
