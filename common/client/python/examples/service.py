@@ -6,6 +6,7 @@ Then try: distdbctl put flags/greeting hello
 
 import asyncio
 import contextlib
+import signal
 import sys
 
 import distdb
@@ -32,7 +33,10 @@ async def lead(db: distdb.aio.Client, instance: str) -> None:
 
 
 async def main(instance: str, address: str) -> None:
-    """Runs until Ctrl-C, which removes the registration and gives up the leadership."""
+    """Runs until a signal, which removes the registration and gives up the leadership."""
+    if task := asyncio.current_task():
+        for number in (signal.SIGINT, signal.SIGTERM):
+            task.get_loop().add_signal_handler(number, task.cancel)
     db = distdb.aio.Client()
     async with db.lock("web-schema") as lock:
         if await db.get("web/schema") is None:
@@ -43,5 +47,5 @@ async def main(instance: str, address: str) -> None:
 
 
 if __name__ == "__main__":
-    with contextlib.suppress(KeyboardInterrupt):
+    with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(main(*sys.argv[1:]))
