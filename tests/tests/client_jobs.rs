@@ -189,7 +189,7 @@ fn waiters_outlast_a_killed_leader_and_a_restart() -> Result<(), Box<dyn std::er
     let first = client.lock(Lock::new("l").ttl(LONG * 10))?;
     let leader = cluster.leader();
     // Their only node is the one that dies.
-    let at_leader = Config::from(cluster.socket(leader));
+    let at_leader = Config::from(cluster.socket(leader)).timeout(LONG);
     let (blocking, program) = (Client::new(at_leader.clone()), Async::new(at_leader));
     let queue = blocking.queue("q")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

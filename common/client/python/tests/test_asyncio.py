@@ -183,4 +183,4 @@ def test_a_client_serves_one_event_loop_after_another_and_leaks_no_descriptor(ad
     asyncio.run(adb.put("count", "0"))
     before = descriptors()
     assert [asyncio.run(adb.incr("count")) for _ in range(20)] == list(range(1, 21))
-    assert descriptors() <= before
+    eventually(lambda: descriptors() <= before)

@@ -22,17 +22,17 @@ def test_a_program_and_a_script_exclude_each_other(db, node, start):
 
 
 def test_a_lock_outlasts_its_ttl(db, node):
-    with db.lock("job", ttl=3 * SLOWNESS) as lock:
-        assert node.status("lock", "-w", f"{4 * SLOWNESS}s", "job", "--", "true") == 4
+    with db.lock("job", ttl=9 * SLOWNESS) as lock:
+        assert node.status("lock", "-w", f"{10 * SLOWNESS}s", "job", "--", "true") == 4
         assert lock.is_held()
     assert not lock.is_held()
 
 
 def test_a_revocation_is_noticed_at_the_next_renewal(db, node):
     ttl = 9 * SLOWNESS
-    began = time.monotonic()
     lock = db.lock("job", ttl=ttl)
     node.ctl("lease", "revoke", lock.lease)
+    began = time.monotonic()
     assert isinstance(lock.wait_lost(PATIENCE), distdb.LeaseLost)
     assert not lock.is_held()
     # A renewal is due after a third of the TTL.

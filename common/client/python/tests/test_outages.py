@@ -32,7 +32,7 @@ def test_a_quiet_watch_survives_a_compaction_and_a_restart(db, node):
         node.ctl("compact", str(revision))
         # A node reports the progress of a quiet watch about once a second.
         with pytest.raises(distdb.Timeout):
-            watch.next(3 * SLOWNESS)
+            watch.next(8 * SLOWNESS)
         node.restart()
         db.put("quiet/a", "1")
         assert watch.next(PATIENCE).key == "quiet/a"
