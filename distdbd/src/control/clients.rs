@@ -53,6 +53,10 @@ const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 /// waits for a majority must not block lists that need none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// Replies are sent once this many connections have some. The connections' state is then still in
+/// the CPU's cache, and their clients can work while the other replies are prepared.
+const CONNECTIONS_PER_SEND: usize = 32;
+
 /// The driver's end of a client's connection. When it is dropped, the connection ends after the
 /// queued lines are written.
 #[derive(Debug)]
@@ -111,6 +115,8 @@ pub(crate) struct ConnectedClients {
     /// was queued already.
     deferred: VecDeque<u64>,
     buffer: EncodedReplyLines,
+    /// The bytes that the sockets have not accepted since the last flush.
+    queued: usize,
     /// The number of unanswered requests, not counting watches and waits.
     unanswered: usize,
     /// The unanswered requests of closed connections. The core has yet to be told to drop them.
@@ -134,6 +140,7 @@ impl ConnectedClients {
             with_new_lines: Vec::new(),
             deferred: VecDeque::new(),
             buffer: EncodedReplyLines::default(),
+            queued: 0,
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
@@ -265,8 +272,8 @@ impl ConnectedClients {
         waiting.taken.in_flight = None;
         waiting.has_begun = is_watch;
         waiting.resume = resume_revision_of(&answer).unwrap_or(resume);
-        let is_writable = client.is_writable();
-        let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
+        let is_slow =
+            matches!(answer, Answer::Watch(_)) && !answer.is_last() && !client.is_writable();
         if answer.is_last() || is_slow {
             client.answered.extend(client.waiting.remove(&request.sequence));
             client.watches -= usize::from(is_watch);
@@ -338,20 +345,33 @@ impl ConnectedClients {
     /// sockets, the remaining answers are left for the next call.
     pub(crate) fn flush(&mut self) {
         self.free_permits();
-        let mut queued = 0;
-        for connection in std::mem::take(&mut self.with_new_lines) {
-            let is_long = |client: &ClientConnection| client.bytes > SHORT_BYTES_MAX;
-            if queued >= QUEUE_BYTES || self.clients.get(&connection).is_some_and(is_long) {
-                self.deferred.push_back(connection);
-            } else {
-                queued += self.flush_client(connection);
-            }
-        }
-        while queued < QUEUE_BYTES
+        self.send_short_answers();
+        while self.queued < QUEUE_BYTES
             && let Some(connection) = self.deferred.pop_front()
         {
-            queued += self.flush_client(connection);
+            self.flush_client(connection);
         }
+        self.queued = 0;
+    }
+
+    /// Sends the short answers ahead of [`Self::flush`], if many connections have some.
+    pub(crate) fn send_if_many(&mut self) {
+        if self.with_new_lines.len() >= CONNECTIONS_PER_SEND {
+            self.send_short_answers();
+        }
+    }
+
+    fn send_short_answers(&mut self) {
+        let mut connections = std::mem::take(&mut self.with_new_lines);
+        for connection in connections.drain(..) {
+            let is_long = |client: &ClientConnection| client.bytes > SHORT_BYTES_MAX;
+            if self.queued >= QUEUE_BYTES || self.clients.get(&connection).is_some_and(is_long) {
+                self.deferred.push_back(connection);
+            } else {
+                self.flush_client(connection);
+            }
+        }
+        self.with_new_lines = connections;
     }
 
     /// When [`Self::flush`] must run next, so that a slow request stops counting towards its user's
@@ -389,19 +409,18 @@ impl ConnectedClients {
         }
     }
 
-    /// Sends the lines of one connection. Returns how many bytes had to be queued for its writer.
-    fn flush_client(&mut self, connection: u64) -> usize {
-        let Some(client) = self.clients.get_mut(&connection) else { return 0 };
+    /// Sends the lines of one connection.
+    fn flush_client(&mut self, connection: u64) {
+        let Some(client) = self.clients.get_mut(&connection) else { return };
         let before = client.flow.unread.bytes();
         client.flush(&mut self.buffer);
-        let queued = client.flow.unread.bytes() - before;
+        self.queued += client.flow.unread.bytes() - before;
         if !client.lines.is_empty() {
             self.deferred.push_back(connection);
         }
         if self.budget.is_over_unread_limit() {
             self.disconnect_slowest();
         }
-        queued
     }
 
     /// Whether [`Self::flush`] has left answers unsent.

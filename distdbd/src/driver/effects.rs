@@ -171,6 +171,8 @@ impl Driver {
         for (at, (request, answer)) in answers.drain(..).enumerate() {
             if is_fanout && at == replies {
                 self.clients.flush();
+            } else if at < replies {
+                self.clients.send_if_many();
             }
             self.answer(request, answer);
         }

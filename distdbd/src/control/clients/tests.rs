@@ -161,3 +161,21 @@ async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
     });
     assert_eq!(made, [false, true]);
 }
+
+#[tokio::test]
+async fn short_answers_leave_before_the_flush_once_many_connections_have_some() {
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
+    let mut all = Vec::new();
+    for connection in 1..=CONNECTIONS_PER_SEND as u64 + 5 {
+        all.push(connect(&mut clients, connection));
+        answer(&mut clients, (connection, 1), Request::Live, any_answer());
+        clients.send_if_many();
+    }
+    let unsent = |clients: &ConnectedClients| {
+        clients.clients.values().filter(|client| !client.lines.is_empty()).count()
+    };
+    assert_eq!(unsent(&clients), 5);
+    clients.flush();
+    assert_eq!(unsent(&clients), 0);
+}
