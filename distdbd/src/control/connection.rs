@@ -66,7 +66,8 @@ pub(super) async fn serve(
         return; // The process ends.
     }
     let sequence = 0;
-    RequestReader { stream, connection, node, sequence, reply_sender, inputs, flow, user }.resume();
+    RequestReader { stream, connection, node, sequence, reply_sender, inputs, flow, user }
+        .resume(Vec::new());
 }
 
 struct RequestReader {
@@ -98,9 +99,9 @@ enum ReadLoopAction {
 }
 
 impl RequestReader {
-    /// Handles the waiting input at once, and continues in a new task if it has to wait.
-    fn resume(self) {
-        let mut serving = Box::pin(self.serve_input());
+    /// Handles `input` and any further bytes at once, and continues in a new task if it has to wait.
+    fn resume(self, input: Vec<u8>) {
+        let mut serving = Box::pin(self.serve_input(input));
         if serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             tokio::spawn(serving);
         }
@@ -108,12 +109,12 @@ impl RequestReader {
 
     /// Reads requests, and then either leaves the idle socket to the reactor, or reports the end of
     /// the connection to the driver.
-    async fn serve_input(mut self) {
+    async fn serve_input(mut self, input: Vec<u8>) {
         let connection = self.connection;
         let flow = Arc::clone(&self.flow);
         let idle_socket = tokio::select! {
             biased;
-            ended = async { catch_panic(pin!(self.run())).await } => ended.unwrap_or_else(|_| {
+            ended = async { catch_panic(pin!(self.run(input))).await } => ended.unwrap_or_else(|_| {
                 tracing::error!(connection, "a connection failed");
                 None
             }),
@@ -122,17 +123,17 @@ impl RequestReader {
         };
         match idle_socket {
             // Whoever cancels `broken` also closes the socket's input, which resumes the reader.
-            Some(socket) => socket.on_readable(|| self.resume()),
+            Some(socket) => socket.on_input(|input| self.resume(input)),
             None => drop(self.inputs.send(ClientInput::Closed { connection }).await),
         }
     }
 
     /// Reads requests until the connection ends, or until its socket is idle, which it returns.
-    async fn run(&mut self) -> Option<Arc<ClientSocket>> {
+    async fn run(&mut self, mut input: Vec<u8>) -> Option<Arc<ClientSocket>> {
         // The steps after `read_lines` may wait long for the client. The request buffer is local to
         // `read_lines`, so its memory is already freed by then.
         loop {
-            match self.read_lines().await {
+            match self.read_lines(std::mem::take(&mut input)).await {
                 ReadLoopAction::Idle => match &self.stream {
                     ClientTransport::Socket(socket) => return Some(Arc::clone(socket)),
                     ClientTransport::Stream(stream) => {
@@ -149,9 +150,9 @@ impl RequestReader {
         }
     }
 
-    /// Reads and handles requests until none is waiting, or the connection must be closed.
-    async fn read_lines(&mut self) -> ReadLoopAction {
-        let mut incoming = RequestBuffer::default();
+    /// Handles `input`, and reads on until no request is waiting, or the connection must be closed.
+    async fn read_lines(&mut self, input: Vec<u8>) -> ReadLoopAction {
+        let mut incoming = RequestBuffer::with(input);
         loop {
             let next = self.handle_lines(&mut incoming).await;
             if next != ReadLoopAction::Read {

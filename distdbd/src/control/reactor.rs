@@ -1,13 +1,16 @@
 //! Waits for all sockets of local clients in one task.
 //!
-//! A connection without input has no task. It leaves a callback with [`ClientSocket::on_readable`],
-//! which the reactor calls when input arrives. With many clients, that saves most of the memory of
-//! a connection, and the cache misses of touching it for each request.
+//! A connection without input has no task. It leaves a callback with [`ClientSocket::on_input`],
+//! which the reactor calls with the next bytes that arrive. With many clients, that saves most of
+//! the memory of a connection.
+//!
+//! The reactor reads several sockets before it calls the first callback. The kernel's code and the
+//! parser then each stay in the CPU's cache for a run of requests.
 //!
 //! The sockets are in an epoll set of their own, because tokio would also poll each one for
 //! writability. Then every reply that a client reads would wake the event loop.
 
-use std::io::{self, ErrorKind, IoSliceMut, Write};
+use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -16,13 +19,18 @@ use std::task::{Poll, Waker};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use rustc_hash::FxHashMap;
-use rustix::net::{RecvFlags, RecvMsg, ReturnFlags, recvmsg};
+use rustix::net::{RecvFlags, RecvMsg, ReturnFlags, SendFlags, recvmsg, send};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::coop;
 
+use crate::control::request_buffer::SHORT_LINE_BYTES;
+
 /// The most events that one poll returns.
 const EVENTS_MAX: usize = 128;
+
+/// The most sockets that are read before their callbacks are called.
+const READS_PER_RUN: usize = 32;
 
 /// The most bytes of one read. The space for them is zeroed first.
 const READ_BYTES_MAX: usize = 64 * 1024;
@@ -49,7 +57,13 @@ struct SocketState {
     ready: EpollFlags,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    on_readable: Option<Box<dyn FnOnce() + Send>>,
+    idle: Option<IdleReader>,
+}
+
+/// The reader of a connection that has no task.
+struct IdleReader {
+    socket: Arc<ClientSocket>,
+    on_input: Box<dyn FnOnce(Vec<u8>) + Send>,
 }
 
 /// The socket of a local client. One task at a time may read it, and one may write it.
@@ -82,7 +96,7 @@ impl SocketReactor {
         let stream = stream.into_std()?;
         self.epoll.add(&stream, EpollEvent::new(INTEREST, connection))?;
         let ready = EpollFlags::empty();
-        let state = SocketState { ready, reader: None, writer: None, on_readable: None };
+        let state = SocketState { ready, reader: None, writer: None, idle: None };
         assert!(self.sockets().insert(connection, state).is_none(), "a number is used once");
         Ok(ClientSocket { stream, connection, reactor: Arc::clone(self) })
     }
@@ -90,6 +104,8 @@ impl SocketReactor {
     async fn run(polled: AsyncFd<Arc<Self>>) {
         let reactor = polled.get_ref();
         let mut events = [EpollEvent::empty(); EVENTS_MAX];
+        let mut scratch = vec![0; SHORT_LINE_BYTES];
+        let mut run = Vec::new();
         // This fails only while the runtime shuts down.
         while let Ok(mut readiness) = polled.readable().await {
             let count = reactor.epoll.wait(&mut events, EpollTimeout::ZERO);
@@ -97,30 +113,37 @@ impl SocketReactor {
             if count < EVENTS_MAX {
                 readiness.clear_ready();
             }
-            for event in &events[..count] {
-                // The callbacks share this task's budget. Once that is used up, the event loop
-                // gets its turn.
-                coop::consume_budget().await;
-                reactor.on_event(event);
+            for events in events[..count].chunks(READS_PER_RUN) {
+                for idle in events.iter().filter_map(|event| reactor.on_event(event)) {
+                    // After an error, the callback's own read finds that the input has ended.
+                    let bytes = idle.socket.try_read(&mut scratch).unwrap_or(0);
+                    run.push((idle.on_input, scratch[..bytes].to_vec()));
+                }
+                for (on_input, input) in run.drain(..) {
+                    // The callbacks share this task's budget. Once that is used up, the event loop
+                    // gets its turn.
+                    coop::consume_budget().await;
+                    on_input(input);
+                }
             }
+            coop::consume_budget().await;
         }
     }
 
-    fn on_event(&self, event: &EpollEvent) {
+    /// Wakes the tasks that wait for `event`. Returns the socket's idle reader, if it can now read.
+    fn on_event(&self, event: &EpollEvent) -> Option<IdleReader> {
         let mut sockets = self.sockets();
-        let Some(state) = sockets.get_mut(&event.data()) else { return };
+        let state = sockets.get_mut(&event.data())?;
         state.ready |= event.events();
         let is_readable = state.ready.intersects(READABLE);
         let reader = state.reader.take_if(|_| is_readable);
         let writer = state.writer.take_if(|_| state.ready.intersects(WRITABLE));
-        let on_readable = state.on_readable.take_if(|_| is_readable);
+        let idle = state.idle.take_if(|_| is_readable);
         drop(sockets);
         for waker in reader.into_iter().chain(writer) {
             waker.wake();
         }
-        if let Some(on_readable) = on_readable {
-            on_readable();
-        }
+        idle
     }
 
     fn sockets(&self) -> MutexGuard<'_, FxHashMap<u64, SocketState>> {
@@ -140,10 +163,12 @@ impl ClientSocket {
         self.with_state(|state| state.ready.intersects(READABLE))
     }
 
-    /// Makes the reactor call `callback` once the socket is readable, which it must not be yet.
-    pub(super) fn on_readable(&self, callback: impl FnOnce() + Send + 'static) {
+    /// Makes the reactor read the socket once it is readable, which it must not be yet, and call
+    /// `callback` with the bytes. They are empty if the input has ended.
+    pub(super) fn on_input(self: &Arc<Self>, callback: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let idle = IdleReader { socket: Arc::clone(self), on_input: Box::new(callback) };
         let was_readable = self.with_state(|state| {
-            state.on_readable = Some(Box::new(callback));
+            state.idle = Some(idle);
             state.ready.intersects(READABLE)
         });
         assert!(!was_readable, "no further event might follow");
@@ -154,20 +179,21 @@ impl ClientSocket {
         coop::consume_budget().await;
         loop {
             self.until(READABLE, |state| &mut state.reader).await;
-            match self.try_read(buffer) {
+            let filled = buffer.len();
+            buffer.resize(buffer.capacity().min(filled + READ_BYTES_MAX), 0);
+            let read = self.try_read(&mut buffer[filled..]);
+            buffer.truncate(filled + read.as_ref().unwrap_or(&0));
+            match read {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 read => return read,
             }
         }
     }
 
-    fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        let filled = buffer.len();
-        let space = READ_BYTES_MAX.min(buffer.capacity() - filled);
-        buffer.resize(filled + space, 0);
-        let parts = &mut [IoSliceMut::new(&mut buffer[filled..])];
+    fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let space = buffer.len();
+        let parts = &mut [IoSliceMut::new(buffer)];
         let read = recvmsg(&self.stream, parts, &mut Default::default(), RecvFlags::empty());
-        buffer.truncate(filled + read.as_ref().map_or(0, |read| read.bytes));
         // A short read has emptied the socket, which saves the read that would show it. But a read
         // also ends at bytes that came with a file descriptor, which the kernel then discards.
         let may_have_more =
@@ -189,7 +215,7 @@ impl ClientSocket {
     }
 
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        (&self.stream).write(bytes)
+        Ok(send(&self.stream, bytes, SendFlags::NOSIGNAL)?)
     }
 
     /// Waits until a write would not block. Only meanwhile is the socket polled for that.

@@ -11,7 +11,7 @@ const FRAME_MARGIN_BYTES: usize = 1024;
 
 /// A request line above this size is buffered only with a [`LargeRequestPermit`], which limits how
 /// many clients can send large requests at once.
-const SHORT_LINE_BYTES: usize = 4 * 1024;
+pub(super) const SHORT_LINE_BYTES: usize = 4 * 1024;
 
 /// Bytes that were received but not handled yet.
 #[derive(Default)]
@@ -26,6 +26,11 @@ pub(super) struct RequestBuffer {
 }
 
 impl RequestBuffer {
+    /// Starts with `bytes`, of which there are at most [`SHORT_LINE_BYTES`].
+    pub(super) fn with(bytes: Vec<u8>) -> Self {
+        Self { bytes, ..Self::default() }
+    }
+
     /// Removes the first `handled` bytes. The remaining bytes must hold no complete line or frame.
     pub(super) fn consume(&mut self, handled: usize) {
         self.bytes.drain(..handled);
@@ -54,7 +59,7 @@ impl RequestBuffer {
             *is_sized = true;
             return bytes.reserve_exact(length + FRAME_MARGIN_BYTES - bytes.len());
         }
-        if bytes.len() < bytes.capacity() {
+        if bytes.len() < bytes.capacity() && bytes.capacity() >= SHORT_LINE_BYTES {
             return;
         }
         if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {

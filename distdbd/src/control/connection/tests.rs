@@ -9,6 +9,7 @@ use tokio::net::UnixStream;
 use super::*;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
 use crate::control::reactor::SocketReactor;
+use crate::control::request_buffer::SHORT_LINE_BYTES;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
@@ -194,5 +195,21 @@ async fn a_request_behind_one_with_a_descriptor_is_read() {
     for _ in 0..2 {
         let input = tokio::time::timeout(Duration::from_secs(30), driver.recv()).await;
         assert!(matches!(input, Ok(Some(ClientInput::Request { .. }))), "{input:?}");
+    }
+}
+
+/// The reactor's own read takes only so many bytes, and no event announces the rest.
+#[tokio::test]
+async fn input_of_any_length_around_the_reactors_read_is_handled_in_full() {
+    let (mut theirs, mut driver, _) = connect();
+    let _opened = driver.recv().await;
+    let line = "{\"id\":1,\"op\":\"live\"}";
+    for length in SHORT_LINE_BYTES - 30..SHORT_LINE_BYTES + 2 {
+        let input = format!("{line:length$}\n{line}\n");
+        theirs.write_all(input.as_bytes()).await.expect("it is sent");
+        for _ in 0..2 {
+            let input = tokio::time::timeout(Duration::from_secs(30), driver.recv()).await;
+            assert!(matches!(input, Ok(Some(ClientInput::Request { .. }))), "{length}: {input:?}");
+        }
     }
 }
