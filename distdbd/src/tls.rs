@@ -142,10 +142,18 @@ impl TlsSession {
     /// Returns the bytes to send: any pending messages of TLS itself, and then `plain`, encrypted.
     /// The results of successive calls must be sent in order.
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
+        self.seal_all(&[plain])
+    }
+
+    /// Like [`Self::seal`], for the concatenation of `parts`.
+    pub(crate) fn seal_all(&self, parts: &[&[u8]]) -> Vec<u8> {
         let mut tls = self.lock();
-        let mut sealed = Vec::with_capacity(plain.len() + plain.len() / 512 + 32);
-        // This write fails only if the connection has failed, which the reading side reports.
-        let _ = tls.writer().write_all(plain);
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        let mut sealed = Vec::with_capacity(bytes + bytes / 512 + 32);
+        let parts = Vec::from_iter(parts.iter().map(|part| io::IoSlice::new(part)));
+        // Without a buffer limit, this takes all parts. It fails only if the connection has failed,
+        // which the reading side reports.
+        let _ = tls.writer().write_vectored(&parts);
         while tls.wants_write() {
             tls.write_tls(&mut sealed).expect("memory takes it");
         }

@@ -36,9 +36,9 @@ use crate::peers::twin_detection::DuplicateNodeDetector;
 use crate::peers::{PeerInput, SharedPeerState};
 use crate::tls::TlsSession;
 
-/// Frames for a peer are combined into one socket write up to this size. Larger writes could delay
-/// urgent messages, which can't overtake a write that has filled the socket.
-const PIECE_BYTES_MAX: usize = 64 * 1024;
+/// Frames for a peer are collected for one socket write. The frame that exceeds this size is sent
+/// with them at once, and is not copied.
+const COLLECTED_BYTES_MAX: usize = 16 * 1024;
 
 /// A batch of received messages above this size counts as large. Only a few large batches may be
 /// queued for the driver, and the reading task yields after passing one on.
@@ -108,9 +108,11 @@ impl PeerLink {
             }
             self.unflushed.extend_from_slice(stamp);
         }
-        self.unflushed.extend_from_slice(frame);
-        if self.unflushed.len() > PIECE_BYTES_MAX {
-            self.flush();
+        if self.unflushed.len() + frame.len() > COLLECTED_BYTES_MAX {
+            self.outgoing.send(&[&self.unflushed, frame]);
+            self.unflushed.clear();
+        } else {
+            self.unflushed.extend_from_slice(frame);
         }
     }
 
@@ -133,9 +135,8 @@ impl PeerLink {
 
     pub(super) fn flush(&mut self) {
         if !self.unflushed.is_empty() {
-            self.outgoing.send(&self.unflushed);
+            self.outgoing.send(&[&self.unflushed]);
             self.unflushed.clear();
-            self.unflushed.shrink_to(LONG_BYTES);
         }
     }
 

@@ -103,10 +103,10 @@ impl LinkSender {
     }
 
     /// Encrypts and sends `frames`, bypassing the backlog. The link must be idle.
-    pub(super) fn send(&self, frames: &[u8]) {
+    pub(super) fn send(&self, frames: &[&[u8]]) {
         let mut state = self.lock();
         assert!(state.sealed.is_empty(), "only the driver makes a link busy");
-        state.sealed = self.tls.seal(frames).into();
+        state.sealed = self.tls.seal_all(frames).into();
         // Ignore an error: if the socket is broken, the writer task will notice.
         let _ = self.write(&mut state);
         if !state.sealed.is_empty() {
