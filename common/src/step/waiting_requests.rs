@@ -15,7 +15,7 @@ const ALWAYS_WAITING: usize = 4;
 #[derive(Debug)]
 pub(crate) struct WaitingRequests<W> {
     /// The values are boxed, because a `BTreeMap` moves its values when it inserts and removes.
-    all: BTreeMap<RequestId, Box<(W, Option<Time>)>>,
+    all: BTreeMap<RequestId, (Box<W>, Option<Time>)>,
     deadlines: BTreeSet<(Time, RequestId)>,
 }
 
@@ -34,11 +34,11 @@ impl<W> WaitingRequests<W> {
     }
 
     pub(crate) fn add(&mut self, request: RequestId, wait: W, deadline: Option<Time>) {
-        let before = self.all.insert(request, Box::new((wait, deadline)));
+        let before = self.all.insert(request, (Box::new(wait), deadline));
         self.reorder(request, before.and_then(|entry| entry.1), deadline);
     }
 
-    pub(crate) fn take(&mut self, request: RequestId) -> Option<W> {
+    pub(crate) fn take(&mut self, request: RequestId) -> Option<Box<W>> {
         let taken = self.all.remove(&request)?;
         self.reorder(request, taken.1, None);
         Some(taken.0)
@@ -52,17 +52,17 @@ impl<W> WaitingRequests<W> {
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&W> {
-        self.all.get(&request).map(|entry| &entry.0)
+        self.all.get(&request).map(|entry| &*entry.0)
     }
 
     pub(crate) fn get_mut(&mut self, request: RequestId) -> Option<&mut W> {
-        self.all.get_mut(&request).map(|entry| &mut entry.0)
+        self.all.get_mut(&request).map(|entry| &mut *entry.0)
     }
 
     /// The waiting requests of a connection, in the order in which they were sent.
     pub(crate) fn of(&self, connection: u64) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
         let id = |sequence| RequestId { connection, sequence };
-        self.all.range(id(0)..=id(u64::MAX)).map(|(id, entry)| (id, &entry.0))
+        self.all.range(id(0)..=id(u64::MAX)).map(|(id, entry)| (id, &*entry.0))
     }
 
     /// The first waiting request of `connection` for which `fits` returns true.
@@ -82,7 +82,7 @@ impl<W> WaitingRequests<W> {
     ) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
         self.all
             .range(RequestId { sequence: 0, ..request }..request)
-            .map(|(id, entry)| (id, &entry.0))
+            .map(|(id, entry)| (id, &*entry.0))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -114,7 +114,7 @@ impl<W> WaitingRequests<W> {
 
     /// Removes and returns all waiting requests.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, W)> + use<W> {
-        std::mem::take(self).all.into_iter().map(|(id, entry)| (id, entry.0))
+        std::mem::take(self).all.into_iter().map(|(id, entry)| (id, *entry.0))
     }
 }
 

@@ -652,7 +652,7 @@ impl ClientRequests {
         }
     }
 
-    fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
+    fn take(&mut self, id: RequestId) -> Option<Box<PendingRequest>> {
         let pending = self.requests.take(id)?;
         self.reads.forget(id, &pending);
         if let RequestDispatch::Await(token) = pending.action {

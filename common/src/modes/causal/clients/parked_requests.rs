@@ -62,7 +62,7 @@ impl ParkedRequests {
         if waiting.call.request.is_write() {
             self.wake(request.connection);
         }
-        Some(waiting)
+        Some(*waiting)
     }
 
     /// Lets the next waiting write request of `connection` run, after the one before it has ended.
