@@ -12,10 +12,10 @@
 //! user may read all keys with the prefix. A client without a sentinel instead compares its copy
 //! with a checksum from the node every few seconds.
 //!
-//! The watch of the keys reports only raft mode, and a longer prefix may leave that mode at any time.
-//! So a third watch, the *mode watch*, starts at a revision that never comes. It gets no change in
-//! raft mode, but the node tells it of every other mode that the prefix has or gains. While it has
-//! one, the copy is not current, and the keys are listed every few seconds instead.
+//! The watch of the keys reports only raft mode, and a longer prefix may leave that mode at any
+//! time. So a third watch, the *mode watch*, starts at a revision that never comes. It gets no
+//! change in raft mode, but the node tells it of every other mode that the prefix has or gains.
+//! While there is one, the copy is not current, and the keys are listed every few seconds instead.
 //!
 //! # Invariants
 //!
