@@ -114,9 +114,12 @@ impl SocketReactor {
                 readiness.clear_ready();
             }
             for events in events[..count].chunks(READS_PER_RUN) {
-                for idle in events.iter().filter_map(|event| reactor.on_event(event)) {
-                    // After an error, the callback's own read finds that the input has ended.
-                    let bytes = idle.socket.try_read(&mut scratch).unwrap_or(0);
+                for event in events {
+                    let Some(idle) = reactor.on_event(event) else { continue };
+                    // A socket reports its error only once, so leave that to the callback's read.
+                    let is_closed = event.events().intersects(CLOSED);
+                    let read = if is_closed { Ok(0) } else { idle.socket.try_read(&mut scratch) };
+                    let bytes = read.unwrap_or(0);
                     run.push((idle.on_input, scratch[..bytes].to_vec()));
                 }
                 for (on_input, input) in run.drain(..) {
@@ -164,7 +167,7 @@ impl ClientSocket {
     }
 
     /// Makes the reactor read the socket once it is readable, which it must not be yet, and call
-    /// `callback` with the bytes. They are empty if the input has ended.
+    /// `callback` with the bytes. If there are none, the callback must read the socket itself.
     pub(super) fn on_input(self: &Arc<Self>, callback: impl FnOnce(Vec<u8>) + Send + 'static) {
         let idle = IdleReader { socket: Arc::clone(self), on_input: Box::new(callback) };
         let was_readable = self.with_state(|state| {

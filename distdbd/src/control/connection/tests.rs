@@ -213,3 +213,22 @@ async fn input_of_any_length_around_the_reactors_read_is_handled_in_full() {
         }
     }
 }
+
+/// A client that dies with unread replies resets its connection. Its open requests end at once.
+#[tokio::test]
+async fn a_reset_ends_an_idle_connection_without_a_delay() {
+    let (ours, mut theirs) = UnixStream::pair().expect("sockets");
+    let (inputs, mut driver) = mpsc::channel(10);
+    let budget = Arc::new(ClientMemoryBudget::new(1));
+    let peer = UnixPeerCredentials::of(&ours).expect("ids");
+    let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
+    let transport = ClientTransport::of_socket(ours);
+    transport.try_write(b"unread\n").expect("it is sent");
+    let node = "node1".parse().expect("a name");
+    serve(transport, peer, Arc::clone(&flow), 1, node, inputs, TaskTracker::new()).await;
+    theirs.write_all(b"{\"id\":1,\"op\":\"live\"}\n").await.expect("it is sent");
+    let _opened_and_request = (driver.recv().await, driver.recv().await);
+    drop(theirs);
+    assert!(matches!(driver.recv().await, Some(ClientInput::Closed { connection: 1 })));
+    assert!(!flow.broken.is_cancelled(), "it has not waited for the hangup");
+}
