@@ -19,6 +19,9 @@ use crate::raw::Clock;
 const UPDATE_GAP_MAX: Duration = SILENCE_MAX.saturating_add(PROGRESS);
 
 /// All entries of a [`Follower`](crate::Follower), as they were at one revision.
+///
+/// While a part of the prefix is outside raft mode, the entries have no common revision. They may
+/// then be newer than `revision`, and have only a part of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Snapshot {

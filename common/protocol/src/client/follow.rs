@@ -19,7 +19,7 @@
 //!
 //! # Invariants
 //!
-//! - The copy has all changes of a revision, or none.
+//! - While all keys are in raft mode, the copy has all changes of a revision, or none.
 //! - During an outage the copy is kept. It is dropped only if the cluster goes on without this
 //!   client, because the user has lost the permission or the node was removed.
 
