@@ -71,7 +71,7 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release .ci/requirements.bash \
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 # The longest start first, so that none runs alone at the end. These are small, but slow.
 SLOW_TESTS := $(patsubst %,tests/bats/%.bats, \
-    manual tutorial package check probes copies survive register_render)
+    manual tutorial package check probes copies survive register_render work_done)
 SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
 # Other tools may export ONLY, so it narrows `make test` only if it is on the command line.
 TEST_PATTERNS = $(if $(filter command,$(origin ONLY)),$(strip $(subst $(COMMA), ,$(value ONLY))))

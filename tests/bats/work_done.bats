@@ -211,8 +211,9 @@ trap '' TERM; exec 9>mutex; flock 9
 for ((i = 0; i < 1000; i++)); do read -r <>never & done
 touch began; wait
 END
+    # They have a tenth of the TTL to end. That takes 0.2 s of CPU time, which all tests compete for.
     background env SHELL=bash script -qec "echo \$\$ >wrapper.pid
-        exec $bin/distdbctl lock l --ttl $((20 * slowness))s -- bash -c 'timeout 1h bash many; exit'" /dev/null
+        exec $bin/distdbctl lock l --ttl $((60 * slowness))s -- bash -c 'timeout 1h bash many; exit'" /dev/null
     eventually test -e began
     helpers+=("$(<wrapper.pid)")
     kill -STOP "$(<wrapper.pid)"

@@ -411,6 +411,11 @@ impl StopPolicy {
         self.recipients.of_stop_signal(now, signal, run)
     }
 
+    /// When the run is killed unless something changes.
+    pub(super) fn kill_at(&self, now: BootClockInstant) -> BootClockInstant {
+        self.next_kill(now).0
+    }
+
     /// Says what the caller must find out for [`Self::next_step`] at the time `now`.
     pub(super) fn needed_facts(&mut self, now: BootClockInstant) -> NeededFacts {
         if now >= self.lease.term_at.min(self.lease.kill_at) && !self.is_late {
@@ -418,7 +423,7 @@ impl StopPolicy {
             self.begin_stop(now, None);
         }
         let has_ended = self.command_ended_at.is_some();
-        if now >= self.next_kill(now).0 {
+        if now >= self.kill_at(now) {
             NeededFacts::Processes
         } else if self.recipients.has_pending() || has_ended && self.is_ending() {
             NeededFacts::ShellsAndPipes
