@@ -195,8 +195,14 @@ impl Follow {
     fn begin_list(&mut self, now: Time, kind: ListKind) {
         let read = (kind == ListKind::Stale).then_some(Read::Stale);
         let request = Request::List(Range { prefix: self.prefix.clone(), read, ..Range::new() });
-        let (items, revision, has_other_modes) = (Vec::new(), None, false);
-        let listing = Listing { kind, request, sent_at: now, items, revision, has_other_modes };
+        let listing = Listing {
+            kind,
+            request,
+            sent_at: now,
+            items: Vec::new(),
+            revision: None,
+            has_other_modes: false,
+        };
         self.send(None, listing.request.clone());
         self.phase = FollowPhase::Listing(Box::new(listing));
     }

@@ -164,8 +164,8 @@ impl JsonField for Value {
 impl JsonField for LeaseId {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Cow<'_, str>>(name)? else { return Ok(None) };
-        let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
-        text.parse().map(Some).map_err(|_| from.invalid(name, &wrong))
+        let wrong = || format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
+        text.parse().map(Some).map_err(|_| from.invalid(name, &wrong()))
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
