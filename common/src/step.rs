@@ -267,6 +267,11 @@ impl<P: Protocol> Effects<P> {
         self.early.answers.push((to, answer));
     }
 
+    /// Makes space for `count` more calls of [`Self::answer_early`].
+    pub(crate) fn reserve_early_answers(&mut self, count: usize) {
+        self.early.answers.reserve(count);
+    }
+
     /// Lets `keep` modify each answer added so far, and drops those for which it returns false.
     pub(crate) fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
         self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));

@@ -341,6 +341,7 @@ impl LeaderStepContext<'_> {
                 Some(change) => vec![*change],
                 None => std::mem::take(&mut results),
             };
+            self.effects.reserve_early_answers(answers.len());
             let mut answers = answers.into_iter();
             for requester in requesters {
                 self.respond(requester, answers.next().unwrap_or(Answered::NotLeader), when);

@@ -142,12 +142,15 @@ impl Command {
 
     /// Encodes the command with its origin, as the payload of a log entry.
     pub fn encode(&self, origin: &Origin) -> Bytes {
-        // Compute the size first: the log keeps this buffer, so spare capacity would waste memory.
-        let size = postcard::serialize_with_flavor(&(origin, self), Size::default());
-        let bytes =
-            size.and_then(|size| postcard::to_io(&(origin, self), Vec::with_capacity(size)));
-        bytes.expect("a command has no unsized part").into()
+        encode_exactly(&(origin, self)).into()
     }
+}
+
+/// Encodes `value` into a buffer without spare capacity, which would waste memory while it is kept.
+pub(super) fn encode_exactly(value: &impl Serialize) -> Vec<u8> {
+    let size = postcard::serialize_with_flavor(value, Size::default());
+    let bytes = size.and_then(|size| postcard::to_io(value, Vec::with_capacity(size)));
+    bytes.expect("it has no unsized part")
 }
 
 impl<'a> Proposal<'a> {

@@ -26,6 +26,7 @@ use distdb_protocol::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 use distdb_protocol::value::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::kv::command::encode_exactly;
 use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
 
@@ -302,8 +303,7 @@ impl Remembered {
 
 impl From<Outcome> for Remembered {
     fn from(outcome: Outcome) -> Self {
-        let bytes = postcard::to_stdvec(&outcome).expect("an outcome has no open end");
-        Self(bytes.into_boxed_slice())
+        Self(encode_exactly(&outcome).into_boxed_slice())
     }
 }
 

@@ -206,7 +206,11 @@ impl Sessions {
         // The writes of a batch share their index, but each needs its own place in `by_use`.
         let last = self.by_use.get_max().map_or(self.emptied, |(used, _)| *used.max(&self.emptied));
         let used = index.max(last + 1);
-        let session = self.sessions.entry(tag.client).or_default();
+        // `entry` would search the map twice for a known client.
+        let session = match self.sessions.get_mut(&tag.client) {
+            Some(session) => session,
+            None => self.sessions.entry(tag.client).or_default(),
+        };
         self.by_use.remove(&session.used);
         if session.long > 0 {
             self.long.remove(&session.used);

@@ -136,9 +136,13 @@ impl WriteAdmission {
     /// If the write has an idempotency key (`once`), checks that the quota has space for its reply,
     /// which is stored for a day to answer retries.
     fn check_once(&self, replica: &Replica, quota: u64, proposal: &Bytes) -> Result<(), Failure> {
-        let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
         let known = replica.state().once.bytes();
+        let coming = self.once_bytes;
         let max = answers_max(quota);
+        if known <= max && coming == 0 {
+            return Ok(());
+        }
+        let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
         if known > max {
             let message = format!(
                 "the replies stored for `once` in the last 24 hours exceed the limit \
@@ -146,8 +150,7 @@ impl WriteAdmission {
             );
             return Err(Failure::new(ErrorCode::Quota, message).with_hint(QUOTA_HINT));
         }
-        let coming = self.once_bytes;
-        if coming == 0 || known + coming + bytes <= max {
+        if known + coming + bytes <= max {
             return Ok(());
         }
         let message = "too many writes with `once` are in progress";
