@@ -49,9 +49,9 @@ const VOTES_SHARE: u64 = 8;
 /// data would make larger.
 const TIGHT_SEGMENTS: u64 = 2;
 
-/// A larger frame is encoded by the disk's background writer. On a slow disk, frames reach
-/// megabytes, and the page faults of so much fresh memory would delay every request.
-const SHORT_BYTES_MAX: usize = 256 * 1024;
+/// A larger frame is encoded by the disk's background writer, which leaves the event loop to the
+/// requests. On a slow disk, frames reach megabytes, and would delay every request.
+const SHORT_BYTES_MAX: usize = 16 * 1024;
 
 /// The write-ahead log of one data directory.
 ///
