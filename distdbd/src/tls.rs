@@ -3,7 +3,7 @@
 //! The handshake accepts any key, and only proves that the other side owns it. The caller then
 //! checks that key against the membership, before it sends any other data.
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, IoSlice, Write};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::BytesMut;
@@ -142,22 +142,20 @@ impl TlsSession {
     /// Returns the bytes to send: any pending messages of TLS itself, and then `plain`, encrypted.
     /// The results of successive calls must be sent in order.
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
-        self.seal_all(&[plain])
+        let mut sealed = Vec::with_capacity(plain.len() + plain.len() / 512 + 32);
+        self.seal_into(&[IoSlice::new(plain)], &mut sealed);
+        sealed
     }
 
-    /// Like [`Self::seal`], for the concatenation of `parts`.
-    pub(crate) fn seal_all(&self, parts: &[&[u8]]) -> Vec<u8> {
+    /// Like [`Self::seal`], for the concatenation of `parts`. Writing to `sealed` must not fail.
+    pub(crate) fn seal_into(&self, parts: &[IoSlice<'_>], sealed: &mut dyn Write) {
         let mut tls = self.lock();
-        let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        let mut sealed = Vec::with_capacity(bytes + bytes / 512 + 32);
-        let parts = Vec::from_iter(parts.iter().map(|part| io::IoSlice::new(part)));
         // Without a buffer limit, this takes all parts. It fails only if the connection has failed,
         // which the reading side reports.
-        let _ = tls.writer().write_vectored(&parts);
+        let _ = tls.writer().write_vectored(parts);
         while tls.wants_write() {
-            tls.write_tls(&mut sealed).expect("memory takes it");
+            tls.write_tls(sealed).expect("it takes everything");
         }
-        sealed
     }
 
     /// Decrypts received bytes, and appends the content of all complete TLS records to `plain`.

@@ -7,7 +7,7 @@ pub(crate) mod receive_progress;
 pub(crate) mod round_trip;
 mod sender;
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,8 @@ use crate::peers::{PeerInput, SharedPeerState};
 use crate::tls::TlsSession;
 
 /// Frames for a peer are collected for one socket write. The frame that exceeds this size is sent
-/// with them at once, and is not copied.
+/// with them at once, and is not copied. The size is small, because an urgent message can't overtake
+/// a write that has filled the socket.
 const COLLECTED_BYTES_MAX: usize = 16 * 1024;
 
 /// A batch of received messages above this size counts as large. Only a few large batches may be
@@ -109,7 +110,7 @@ impl PeerLink {
             self.unflushed.extend_from_slice(stamp);
         }
         if self.unflushed.len() + frame.len() > COLLECTED_BYTES_MAX {
-            self.outgoing.send(&[&self.unflushed, frame]);
+            self.outgoing.send(&[IoSlice::new(&self.unflushed), IoSlice::new(frame)]);
             self.unflushed.clear();
         } else {
             self.unflushed.extend_from_slice(frame);
@@ -135,7 +136,7 @@ impl PeerLink {
 
     pub(super) fn flush(&mut self) {
         if !self.unflushed.is_empty() {
-            self.outgoing.send(&[&self.unflushed]);
+            self.outgoing.send(&[IoSlice::new(&self.unflushed)]);
             self.unflushed.clear();
         }
     }

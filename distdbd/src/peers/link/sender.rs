@@ -5,7 +5,7 @@
 //! TLS records must leave in the order of their encryption, so frames are encrypted only when the
 //! socket has taken all earlier ones. The socket itself buffers little: see `TlsChannel::open`.
 
-use std::io;
+use std::io::{self, IoSlice, Write};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -70,6 +70,32 @@ enum LinkWriterWaitReason {
     End,
 }
 
+/// Writes to a socket as much as it accepts at once, and keeps the rest.
+struct SpillingWriter<'a> {
+    stream: &'a OwnedWriteHalf,
+    spilled: Vec<u8>,
+}
+
+impl Write for SpillingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        // Ignore an error: if the socket is broken, the writer task will notice.
+        if self.spilled.is_empty()
+            && let Ok(sent @ 1..) = self.stream.try_write_vectored(parts)
+        {
+            return Ok(sent);
+        }
+        self.spilled.write_vectored(parts)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl LinkSender {
     pub(super) fn new(
         stream: OwnedWriteHalf,
@@ -103,12 +129,12 @@ impl LinkSender {
     }
 
     /// Encrypts and sends `frames`, bypassing the backlog. The link must be idle.
-    pub(super) fn send(&self, frames: &[&[u8]]) {
+    pub(super) fn send(&self, frames: &[IoSlice<'_>]) {
         let mut state = self.lock();
         assert!(state.sealed.is_empty(), "only the driver makes a link busy");
-        state.sealed = self.tls.seal_all(frames).into();
-        // Ignore an error: if the socket is broken, the writer task will notice.
-        let _ = self.write(&mut state);
+        let mut writer = SpillingWriter { stream: &self.stream, spilled: Vec::new() };
+        self.tls.seal_into(frames, &mut writer);
+        state.sealed = writer.spilled.into();
         if !state.sealed.is_empty() {
             self.work.notify_one();
         }
