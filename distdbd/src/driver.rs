@@ -39,6 +39,7 @@ use tokio_util::task::TaskTracker;
 use crate::agent::member_side::AgentRegistry;
 use crate::control::ClientInput;
 use crate::control::clients::ConnectedClients;
+use crate::control::reactor::SocketPoller;
 use crate::control::socket::ControlSocket;
 use crate::disk::keyring::Keyring;
 use crate::disk::log_writer::DiskSyncOutcome;
@@ -104,6 +105,7 @@ pub(crate) struct Driver {
     /// The instant from which all `Time` values that are passed to `node` are measured.
     pub(crate) origin: Instant,
     pub(crate) clients: ConnectedClients,
+    pub(crate) poller: SocketPoller,
     /// An empty vector that each iteration of the event loop reuses for its answers to clients.
     /// With thousands of watch events, growing a new vector each time would take a tenth of the
     /// processing time.
@@ -164,7 +166,7 @@ impl Driver {
     /// Fails if the disk or the trace file has failed. The node must then exit.
     pub(crate) async fn run(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let mut effects = Effects::default();
-        self.send_wall_clock(&mut effects);
+        self.send_wall_clock(Instant::now(), &mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
@@ -186,7 +188,8 @@ impl Driver {
             let bytes = wake.bytes();
             let mut effects = Effects::reusing(std::mem::take(&mut self.spare_answers));
             self.check_for_lost_files(&mut effects);
-            self.check_free_space(bytes, &mut effects)?;
+            let now = Instant::now();
+            self.check_free_space(now, bytes, &mut effects)?;
             match wake {
                 EventLoopWakeReason::Signal(name) if self.shutdown.is_some() => {
                     tracing::warn!(signal = name, "exiting immediately");
@@ -197,7 +200,7 @@ impl Driver {
                 EventLoopWakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
                 EventLoopWakeReason::Client(input) => {
                     if let Some(input) = self.admit(input) {
-                        self.on_client(input, &mut effects);
+                        self.on_client(now, input, &mut effects);
                     }
                 }
                 EventLoopWakeReason::Written(outcome) => {
@@ -222,7 +225,7 @@ impl Driver {
             // iteration whether the node's next deadline has passed.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
-                self.send_wall_clock(&mut effects);
+                self.send_wall_clock(Instant::now(), &mut effects);
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
             if self.commit(effects)? || self.housekeeping.is_report_due(Instant::now()) {
@@ -238,17 +241,21 @@ impl Driver {
     }
 
     fn now(&self) -> Time {
-        Time(self.origin.elapsed())
+        self.time_of(Instant::now())
+    }
+
+    fn time_of(&self, instant: Instant) -> Time {
+        Time(instant - self.origin)
     }
 
     /// Gives the core the time of the operating system's clock. Between two readings, the core
     /// uses the monotonic clock.
-    fn send_wall_clock(&mut self, effects: &mut Effects<Node>) {
-        self.housekeeping.on_wall_read(Instant::now());
+    fn send_wall_clock(&mut self, now: Instant, effects: &mut Effects<Node>) {
+        self.housekeeping.on_wall_read(now);
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = millis(since_epoch);
         let unix_ms = unix_ms.saturating_add_signed(self.faults.clock_offset_ms());
-        self.node.step(self.now(), Input::Wall(unix_ms), effects);
+        self.node.step(self.time_of(now), Input::Wall(unix_ms), effects);
     }
 
     /// Lets watches that have fallen behind catch up, by sending them changes that they have
@@ -276,14 +283,15 @@ impl Driver {
             let mut is_idle = true;
             if let Ok(input) = self.peer_inputs.try_recv() {
                 bytes += input.bytes();
-                self.check_free_space(input.bytes(), effects)?;
+                self.check_free_space(Instant::now(), input.bytes(), effects)?;
                 self.on_peer(input, effects)?;
                 is_idle = false;
             }
             if let Some(input) = self.next_client_input() {
                 bytes += input.bytes();
-                self.check_free_space(input.bytes(), effects)?;
-                self.on_client(input, effects);
+                let now = Instant::now();
+                self.check_free_space(now, input.bytes(), effects)?;
+                self.on_client(now, input, effects);
                 is_idle = false;
             }
             let is_full = begun.elapsed() > BATCH_TIME_MAX || bytes > BATCH_BYTES_MAX;
@@ -423,20 +431,19 @@ impl Driver {
         }
     }
 
-    fn on_client(&mut self, input: ClientInput, effects: &mut Effects<Node>) {
+    fn on_client(&mut self, now: Instant, input: ClientInput, effects: &mut Effects<Node>) {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
-                let now = Instant::now();
                 self.housekeeping.on_work(now);
                 if self.housekeeping.is_wall_due(now) {
-                    self.send_wall_clock(effects);
+                    self.send_wall_clock(now, effects);
                 }
                 self.must_yield |= taken.time_slice.is_some();
                 let secret = invite::generate_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
-                    self.on_request(id, *call, effects);
+                    self.on_request(self.time_of(now), id, *call, effects);
                 }
             }
             ClientInput::Answered { id, outcome } => {

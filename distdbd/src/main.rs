@@ -67,7 +67,7 @@ use crate::connect::rebind::PeerPortRebinder;
 use crate::control::agent_clients::AgentClientAcceptor;
 use crate::control::clients::ConnectedClients;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
-use crate::control::reactor::SocketReactor;
+use crate::control::reactor::{SocketPoller, SocketReactor};
 use crate::control::socket::{self, ControlListener, ControlSocket, SocketPermissions};
 use crate::control::{ClientAcceptor, ClientInput, metrics_port};
 use crate::directories::SocketDir;
@@ -327,7 +327,7 @@ async fn serve(
     secret_file::follow(args.secret_file.clone(), &seeds, &shared);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
-    let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients)?;
+    let (clients, poller, relayed) = serve_clients(args, listener, &inputs, descriptors.clients)?;
     let (host, registry) = MemberSideAgentServer::new(relayed.clone(), shared.clone());
     tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
     let driver = Driver {
@@ -343,6 +343,7 @@ async fn serve(
         written,
         origin: Instant::now(),
         clients,
+        poller,
         spare_answers: Vec::new(),
         backups: BackupStreams::new(inputs.clone()),
         pending_explains: Default::default(),
@@ -394,20 +395,22 @@ fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<DiagnosticEvent
 }
 
 /// Starts accepting clients on the control socket. Returns the driver's table of connected clients,
-/// and the acceptor for clients that connect through agents.
+/// its poller of their sockets, and the acceptor for clients that connect through agents.
 fn serve_clients(
     args: &DaemonArgs,
     listener: ControlListener,
     inputs: &mpsc::Sender<ClientInput>,
     clients_max: usize,
-) -> Result<(ConnectedClients, AgentClientAcceptor), DaemonError> {
+) -> Result<(ConnectedClients, SocketPoller, AgentClientAcceptor), DaemonError> {
     let reactor = SocketReactor::start().context("can't poll the clients' sockets");
+    let reactor = reactor.map_err(DaemonError::Broken)?;
+    let poller = SocketPoller::new(&reactor);
     let writers = TaskTracker::new();
     let budget = ClientMemoryBudget::of_daemon(clients_max, args);
     let budget = Arc::new(budget);
     let control = ClientAcceptor {
         listener,
-        reactor: reactor.map_err(DaemonError::Broken)?,
+        reactor,
         node: args.node.clone(),
         inputs: inputs.clone(),
         budget: Arc::clone(&budget),
@@ -417,7 +420,7 @@ fn serve_clients(
     let clients =
         ConnectedClients::new(Arc::clone(&budget), RequestMetrics::new(args.slow_request));
     let node = args.node.clone();
-    Ok((clients, AgentClientAcceptor { node, inputs: inputs.clone(), budget, writers }))
+    Ok((clients, poller, AgentClientAcceptor { node, inputs: inputs.clone(), budget, writers }))
 }
 
 /// Runs the driver and the dialler until the node stops, or its request to join is denied.

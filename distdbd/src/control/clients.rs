@@ -187,15 +187,17 @@ impl ConnectedClients {
     ) -> bool {
         let Some(client) = self.clients.get_mut(&request.connection) else { return false };
         let is_watch = call.request.is_watch();
-        let read_at = taken.read_at.unwrap_or_else(Instant::now);
-        let stopwatch = (!call.request.is_long()).then(|| self.meter.begin(&call.request, read_at));
+        let now = Instant::now();
+        let read_at = taken.read_at.unwrap_or(now);
+        let is_timed = !call.request.is_long();
+        let stopwatch = is_timed.then(|| self.meter.begin(&call.request, read_at, now));
         let long_reply = call.request.tells().then(|| call.request.is_local());
         if taken.list.is_some() && !call.request.is_write() {
-            self.lists.push_back((Instant::now(), request));
+            self.lists.push_back((now, request));
         }
         self.time_slices.extend(taken.time_slice.take());
         if taken.in_flight.is_some() {
-            self.in_flight.push_back((Instant::now() + WINDOW_TIME_MAX, request));
+            self.in_flight.push_back((now + WINDOW_TIME_MAX, request));
         }
         let id = call.id.clone();
         let lacks_list_permit = call.request.lists() && taken.list.is_none();
@@ -245,6 +247,11 @@ impl ConnectedClients {
     /// Whether all requests are answered, not counting watches and waits.
     pub(crate) fn are_answered(&self) -> bool {
         self.unanswered == 0
+    }
+
+    /// Whether there are more connections than requests in progress, so that some client is idle.
+    pub(crate) fn has_idle_connection(&self) -> bool {
+        self.clients.len() > self.unanswered
     }
 
     /// Queues an answer for [`Self::flush`] to send. Returns the request if it is a watch that was

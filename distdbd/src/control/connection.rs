@@ -1,7 +1,7 @@
 //! Reads the requests of a client's connection, and admits each under the limits.
 //!
-//! The reader of a local client runs in the reactor's task. It gets a task of its own only while it
-//! has to wait: for the rest of a line, at a limit, or for its turn.
+//! The reader of a local client runs in the task that polls the reactor. It gets its own task only
+//! while it has to wait: for the rest of a line, at a limit, or for its turn.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -401,7 +401,7 @@ impl RequestReader {
 }
 
 /// Runs `future`, and returns its panic as an error. Otherwise a reader that panics would end the
-/// reactor's task, on which all connections depend.
+/// task that polls the reactor, on which all connections depend.
 async fn catch_panic<T>(mut future: Pin<&mut impl Future<Output = T>>) -> std::thread::Result<T> {
     std::future::poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));

@@ -1,4 +1,4 @@
-//! Waits for all sockets of local clients in one task.
+//! Waits for all sockets of local clients at once.
 //!
 //! A connection without input has no task. It leaves a callback with [`ClientSocket::on_input`],
 //! which the reactor calls with the next bytes that arrive. With many clients, that saves most of
@@ -63,7 +63,19 @@ struct SocketState {
 /// The reader of a connection that has no task.
 struct IdleReader {
     socket: Arc<ClientSocket>,
-    on_input: Box<dyn FnOnce(Vec<u8>) + Send>,
+    on_input: InputCallback,
+}
+
+type InputCallback = Box<dyn FnOnce(Vec<u8>) + Send>;
+
+/// Fetches and handles the events of a reactor. The reactor's task has a poller. The event loop has
+/// another, with which it gets a request sooner while it spins.
+pub(crate) struct SocketPoller {
+    reactor: Arc<SocketReactor>,
+    events: Vec<EpollEvent>,
+    scratch: Vec<u8>,
+    /// The input that was read, and has yet to be passed to its callback.
+    run: Vec<(InputCallback, Vec<u8>)>,
 }
 
 /// The socket of a local client. One task at a time may read it, and one may write it.
@@ -102,32 +114,11 @@ impl SocketReactor {
     }
 
     async fn run(polled: AsyncFd<Arc<Self>>) {
-        let reactor = polled.get_ref();
-        let mut events = [EpollEvent::empty(); EVENTS_MAX];
-        let mut scratch = vec![0; SHORT_LINE_BYTES];
-        let mut run = Vec::new();
+        let mut poller = SocketPoller::new(polled.get_ref());
         // This fails only while the runtime shuts down.
         while let Ok(mut readiness) = polled.readable().await {
-            let count = reactor.epoll.wait(&mut events, EpollTimeout::ZERO);
-            let count = count.expect("a poll that does not wait is not interrupted");
-            if count < EVENTS_MAX {
+            if poller.poll().await < EVENTS_MAX {
                 readiness.clear_ready();
-            }
-            for events in events[..count].chunks(READS_PER_RUN) {
-                for event in events {
-                    let Some(idle) = reactor.on_event(event) else { continue };
-                    // A socket reports its error only once, so leave that to the callback's read.
-                    let is_closed = event.events().intersects(CLOSED);
-                    let read = if is_closed { Ok(0) } else { idle.socket.try_read(&mut scratch) };
-                    let bytes = read.unwrap_or(0);
-                    run.push((idle.on_input, scratch[..bytes].to_vec()));
-                }
-                for (on_input, input) in run.drain(..) {
-                    // The callbacks share this task's budget. Once that is used up, the event loop
-                    // gets its turn.
-                    coop::consume_budget().await;
-                    on_input(input);
-                }
             }
             coop::consume_budget().await;
         }
@@ -151,6 +142,41 @@ impl SocketReactor {
 
     fn sockets(&self) -> MutexGuard<'_, FxHashMap<u64, SocketState>> {
         self.sockets.lock().expect("no holder panics")
+    }
+}
+
+impl SocketPoller {
+    pub(crate) fn new(reactor: &Arc<SocketReactor>) -> Self {
+        Self {
+            reactor: Arc::clone(reactor),
+            events: vec![EpollEvent::empty(); EVENTS_MAX],
+            scratch: vec![0; SHORT_LINE_BYTES],
+            run: Vec::new(),
+        }
+    }
+
+    /// Handles the events that have occurred, and returns their number. It does not wait for any.
+    /// Cancelling it loses input.
+    pub(crate) async fn poll(&mut self) -> usize {
+        let Self { reactor, events, scratch, run } = self;
+        let count = reactor.epoll.wait(events, EpollTimeout::ZERO);
+        let count = count.expect("a poll that does not wait is not interrupted");
+        for events in events[..count].chunks(READS_PER_RUN) {
+            for event in events {
+                let Some(idle) = reactor.on_event(event) else { continue };
+                // A socket reports its error only once, so leave that to the callback's read.
+                let is_closed = event.events().intersects(CLOSED);
+                let read = if is_closed { Ok(0) } else { idle.socket.try_read(scratch) };
+                run.push((idle.on_input, scratch[..read.unwrap_or(0)].to_vec()));
+            }
+            for (on_input, input) in run.drain(..) {
+                // The callbacks share this task's budget. Once that is used up, the other tasks get
+                // their turn.
+                coop::consume_budget().await;
+                on_input(input);
+            }
+        }
+        count
     }
 }
 

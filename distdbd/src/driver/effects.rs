@@ -45,7 +45,7 @@ impl Driver {
     ///
     /// Returns whether the caller must publish the node's state with [`Self::report`].
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
-        self.check_free_space(0, &mut effects)?;
+        self.check_free_space(Instant::now(), 0, &mut effects)?;
         let now = self.now();
         let was_syncing = self.node.is_syncing();
         let Submitted { mut outbox, delegated, group, .. } = if self.fencing.is_fenced() {
@@ -123,14 +123,15 @@ impl Driver {
     /// is checked only once per [`SPACE_INTERVAL`].
     pub(super) fn check_free_space(
         &mut self,
+        now: Instant,
         bytes: usize,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        let is_known = self.full_since.is_some_and(|since| since.elapsed() < SPACE_INTERVAL);
+        let is_known = self.full_since.is_some_and(|since| now - since < SPACE_INTERVAL);
         if is_known || self.fencing.is_fenced() {
             return Ok(());
         }
-        let now = self.now();
+        let now = self.time_of(now);
         match watchdog::at_disk(|| {
             self.node.check_free_space(now, &mut self.storage, bytes, effects)
         }) {

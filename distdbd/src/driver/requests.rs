@@ -17,6 +17,7 @@ use distdb_protocol::ops::request::Call;
 use distdb_protocol::ops::served::DaemonOp;
 use distdb_protocol::ops::status::Check;
 use distdb_protocol::ops::{etcd_auth, frame};
+use distdb_protocol::time::Time;
 use distdb_service::probes::{self, Probe};
 
 use crate::driver::Driver;
@@ -24,11 +25,11 @@ use crate::driver::Driver;
 impl Driver {
     pub(super) fn on_request(
         &mut self,
+        now: Time,
         id: RequestId,
         mut call: Call,
         effects: &mut Effects<Node>,
     ) {
-        let now = self.now();
         if let Some(outcome) = self
             .answer_during_shutdown(&call.request)
             .or_else(|| self.answer_while_fenced(&call.request))

@@ -166,7 +166,8 @@ impl Driver {
     }
 
     /// Spins until an input arrives or the time `until` is reached. Each pass yields the CPU,
-    /// because the process that sends the input may need it.
+    /// because the process that sends the input may need it. It then polls the clients' sockets
+    /// directly, which saves a system call and a switch of tasks.
     async fn poll_for_input(&mut self, until: Instant) {
         while self.peer_inputs.is_empty()
             && self.client_inputs.is_empty()
@@ -174,7 +175,9 @@ impl Driver {
             && Instant::now() < until
         {
             thread::yield_now();
-            tokio::task::yield_now().await;
+            if !self.clients.has_idle_connection() || self.poller.poll().await == 0 {
+                tokio::task::yield_now().await;
+            }
         }
     }
 

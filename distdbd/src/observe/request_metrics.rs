@@ -66,7 +66,12 @@ impl RequestMetrics {
     }
 
     /// Begins to time a request whose line was read at `read_at`.
-    pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> RequestStopwatch {
+    pub(crate) fn begin(
+        &mut self,
+        request: &Request,
+        read_at: Instant,
+        now: Instant,
+    ) -> RequestStopwatch {
         let only_reads = request.kind() == Kind::Write && !request.is_write();
         let op = request.name();
         let kind = if only_reads { Kind::Read } else { request.kind() };
@@ -77,7 +82,7 @@ impl RequestMetrics {
             }
             self.recent.push_back((read_at, keys));
         }
-        RequestStopwatch { op, kind, read_at, queued: read_at.elapsed(), idle: self.idle }
+        RequestStopwatch { op, kind, read_at, queued: now - read_at, idle: self.idle }
     }
 
     /// Records the duration of a sync of the log.
@@ -172,7 +177,7 @@ mod tests {
         let mut meter = RequestMetrics::default();
         let begun = Instant::now();
         for key in ["a/b/c/1", "a/b/2", "a/b/3", "d/1", "d/2", "e"].repeat(5) {
-            meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun);
+            meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun, begun);
         }
         let busiest = meter.busiest(begun + Duration::from_secs(1), 2);
         let rounded: Vec<_> =
