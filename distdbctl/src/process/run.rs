@@ -143,8 +143,8 @@ pub(crate) struct CommandRun {
     killed: Option<ProcessNames>,
     /// Until then, the processes are listed again only to end them. See [`REST_FACTOR`].
     rests_until: BootClockInstant,
-    /// How long the latest listing took.
-    listing_time: Duration,
+    /// How long the latest listing took since the lease became late; zero before the first.
+    late_listing_time: Duration,
     may_begin: bool,
     is_over: bool,
 }
@@ -187,7 +187,7 @@ impl CommandRun {
             seen: BTreeSet::from([command.pid]),
             killed: Some(ProcessNames::default()),
             rests_until: BootClockInstant::now(),
-            listing_time: Duration::ZERO,
+            late_listing_time: Duration::ZERO,
             may_begin: false,
             is_over: false,
             command,
@@ -321,10 +321,10 @@ impl CommandRun {
             if is_only_waiting && now < self.rests_until {
                 return Some(self.rests_until);
             }
-            // A listing can't be interrupted, so begin none that could delay the lease's KILL.
+            // A listing can't be interrupted, so don't repeat one that could delay the lease's KILL.
             let kill_at = self.policy.kill_at(now);
-            let is_kill_near = now < kill_at && kill_at - now < 2 * self.listing_time;
-            if facts == NeededFacts::ShellsAndPipes && self.is_late() && is_kill_near {
+            let is_kill_near = now < kill_at && kill_at - now < 2 * self.late_listing_time;
+            if facts == NeededFacts::ShellsAndPipes && is_kill_near {
                 return Some(kill_at);
             }
             let tree = self.list(facts);
@@ -360,8 +360,10 @@ impl CommandRun {
             }
         };
         let now = BootClockInstant::now();
-        self.listing_time = now - began_at;
-        self.rests_until = now + (self.listing_time * REST_FACTOR).min(REST_MAX);
+        self.rests_until = now + ((now - began_at) * REST_FACTOR).min(REST_MAX);
+        if self.is_late() && facts != NeededFacts::Nothing {
+            self.late_listing_time = now - began_at;
+        }
         if self.policy.is_ending() {
             self.seen.extend(tree.pids());
         }
