@@ -166,7 +166,7 @@ impl Driver {
     /// Fails if the disk or the trace file has failed. The node must then exit.
     pub(crate) async fn run(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let mut effects = Effects::default();
-        self.send_wall_clock(Instant::now(), &mut effects);
+        self.send_wall_clock(&mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
@@ -225,7 +225,7 @@ impl Driver {
             // iteration whether the node's next deadline has passed.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
-                self.send_wall_clock(Instant::now(), &mut effects);
+                self.send_wall_clock(&mut effects);
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
             if self.commit(effects)? || self.housekeeping.is_report_due(Instant::now()) {
@@ -250,12 +250,12 @@ impl Driver {
 
     /// Gives the core the time of the operating system's clock. Between two readings, the core
     /// uses the monotonic clock.
-    fn send_wall_clock(&mut self, now: Instant, effects: &mut Effects<Node>) {
-        self.housekeeping.on_wall_read(now);
+    fn send_wall_clock(&mut self, effects: &mut Effects<Node>) {
+        self.housekeeping.on_wall_read(Instant::now());
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = millis(since_epoch);
         let unix_ms = unix_ms.saturating_add_signed(self.faults.clock_offset_ms());
-        self.node.step(self.time_of(now), Input::Wall(unix_ms), effects);
+        self.node.step(self.now(), Input::Wall(unix_ms), effects);
     }
 
     /// Lets watches that have fallen behind catch up, by sending them changes that they have
@@ -431,13 +431,14 @@ impl Driver {
         }
     }
 
-    fn on_client(&mut self, now: Instant, input: ClientInput, effects: &mut Effects<Node>) {
+    fn on_client(&mut self, mut now: Instant, input: ClientInput, effects: &mut Effects<Node>) {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
                 self.housekeeping.on_work(now);
                 if self.housekeeping.is_wall_due(now) {
-                    self.send_wall_clock(now, effects);
+                    self.send_wall_clock(effects);
+                    now = Instant::now();
                 }
                 self.must_yield |= taken.time_slice.is_some();
                 let secret = invite::generate_secret(&mut call);

@@ -175,7 +175,9 @@ impl Driver {
             && Instant::now() < until
         {
             thread::yield_now();
-            if !self.clients.has_idle_connection() || self.poller.poll().await == 0 {
+            if self.clients.has_idle_connection() && self.poller.poll().await > 0 {
+                self.must_yield = true; // Or a fast client could keep the peers' sockets unread.
+            } else {
                 tokio::task::yield_now().await;
             }
         }
