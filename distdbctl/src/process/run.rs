@@ -143,8 +143,6 @@ pub(crate) struct CommandRun {
     killed: Option<ProcessNames>,
     /// Until then, the processes are listed again only to end them. See [`REST_FACTOR`].
     rests_until: BootClockInstant,
-    /// How long the latest listing took since the lease became late; zero before the first.
-    late_listing_time: Duration,
     may_begin: bool,
     is_over: bool,
 }
@@ -187,7 +185,6 @@ impl CommandRun {
             seen: BTreeSet::from([command.pid]),
             killed: Some(ProcessNames::default()),
             rests_until: BootClockInstant::now(),
-            late_listing_time: Duration::ZERO,
             may_begin: false,
             is_over: false,
             command,
@@ -321,13 +318,10 @@ impl CommandRun {
             if is_only_waiting && now < self.rests_until {
                 return Some(self.rests_until);
             }
-            // A listing can't be interrupted, so don't repeat one that could delay the lease's KILL.
-            let kill_at = self.policy.kill_at(now);
-            let is_kill_near = now < kill_at && kill_at - now < 2 * self.late_listing_time;
-            if facts == NeededFacts::ShellsAndPipes && is_kill_near {
-                return Some(kill_at);
-            }
-            let tree = self.list(facts);
+            let Some(tree) = self.list(facts, self.policy.kill_at(now)) else {
+                // KILL is due, unless the caller has a later deadline.
+                return Some(now);
+            };
             if self.exit.is_some() && tree.is_empty() {
                 return None;
             }
@@ -350,38 +344,39 @@ impl CommandRun {
         }
     }
 
-    fn list(&mut self, facts: NeededFacts) -> ProcessTree {
+    /// Lists the run's processes. The search for shells and pipes is slow, so it is given up at
+    /// `until`, and the result is then `None`.
+    fn list(&mut self, facts: NeededFacts, until: BootClockInstant) -> Option<ProcessTree> {
         let began_at = BootClockInstant::now();
         let tree = match facts {
             NeededFacts::Nothing => ProcessTree::default(),
             NeededFacts::Processes => ProcessTree::read(&self.bystanders),
             NeededFacts::ShellsAndPipes => {
-                ProcessTree::read(&self.bystanders).with_shells_and_pipes()
+                ProcessTree::read(&self.bystanders).with_shells_and_pipes(until)?
             }
         };
         let now = BootClockInstant::now();
         self.rests_until = now + ((now - began_at) * REST_FACTOR).min(REST_MAX);
-        if self.is_late() && facts != NeededFacts::Nothing {
-            self.late_listing_time = now - began_at;
-        }
         if self.policy.is_ending() {
             self.seen.extend(tree.pids());
         }
-        tree
+        Some(tree)
     }
 
     /// Sends the signal with which a stop begins. The command has not been reaped yet.
     fn send_stop_signal(&mut self, signal: ForwardedSignal) {
         let command = self.command.pid;
+        // This listing has no deadline, so that KILL never comes without this signal.
+        let never = KillDeadlines::never().kill_at;
         if signal.reach != SignalReach::ThroughShells || !tree::may_pass_on_stop(command) {
             // Note the processes while they still run, for `is_echo_of_stop`.
-            self.list(NeededFacts::Processes);
+            self.list(NeededFacts::Processes, never);
             return signal.send(command, true);
         }
         // Pause the shell while its children are listed. A child that it started afterwards would
         // miss the signal, and delay the trap.
         SignalNumber::from(Signal::SIGSTOP).send_to(command);
-        let tree = self.list(NeededFacts::ShellsAndPipes);
+        let tree = self.list(NeededFacts::ShellsAndPipes, never).expect("it has no deadline");
         let now = BootClockInstant::now();
         let deliveries = self.policy.recipients(now, signal.signal, tree.processes());
         self.deliver(&deliveries, &tree);

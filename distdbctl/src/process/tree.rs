@@ -20,6 +20,7 @@ use nix::unistd::{Pid, getpgid, getpid, getsid};
 use rustix::process::PidfdFlags;
 
 use crate::helper_processes;
+use crate::process::boottime::BootClockInstant;
 use crate::process::stopping::recipients::{Process, Role};
 
 /// The programs that run a trap only after their foreground child has ended.
@@ -103,11 +104,14 @@ impl ProcessTree {
         tree
     }
 
-    /// Finds out which processes are shells, and which pipes connect them.
-    pub(super) fn with_shells_and_pipes(mut self) -> Self {
+    /// Finds out which processes are shells, and which pipes connect them. Returns `None` if that
+    /// is not done by `until`.
+    pub(super) fn with_shells_and_pipes(mut self, until: BootClockInstant) -> Option<Self> {
+        let has_time = || (BootClockInstant::now() < until).then_some(());
         let callers_pipe = stdin_pipe("self");
         let mut pipes_by_parent = BTreeMap::<_, BTreeSet<_>>::new();
         for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
+            has_time()?;
             process.role = role_of(entry.pid);
             if process.role == Role::Shell {
                 // A substitution's pipe has no name, and stdin is covered by `reads`.
@@ -125,9 +129,10 @@ impl ProcessTree {
         let pipes: BTreeSet<_> =
             pipes_by_parent.values().flatten().chain(awaited).cloned().collect();
         if pipes.is_empty() {
-            return self;
+            return Some(self);
         }
         for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
+            has_time()?;
             // The descriptors of a process such as sudo can't be read. Assume that it writes to its
             // neighbours, as in `sudo server | logger`.
             let neighbours = || {
@@ -145,7 +150,7 @@ impl ProcessTree {
                     .unwrap_or_else(neighbours);
             }
         }
-        self
+        Some(self)
     }
 
     /// Whether no descendant is left, not even one that /proc hides.
@@ -391,6 +396,18 @@ fn parse_stat(stat: &str) -> Option<ProcEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_search_for_shells_and_pipes_ends_at_its_deadline() {
+        let tree = || ProcessTree {
+            processes: vec![Process::new(getpid(), None)],
+            entries: Vec::from_iter(parse_stat(&read("/proc/self/stat"))),
+            has_unseen: false,
+        };
+        let now = BootClockInstant::now();
+        assert!(tree().with_shells_and_pipes(now).is_none());
+        assert!(tree().with_shells_and_pipes(now + std::time::Duration::from_secs(600)).is_some());
+    }
 
     #[test]
     fn a_name_may_look_like_anything() {
