@@ -211,7 +211,7 @@ impl ClientRequests {
                 self.forwarding.send(leader, vec![id], ask, out);
             }
             LeaderRequestWork::Lead(request) => {
-                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(request)), out);
+                self.forwarding.send(leader, vec![id], Ask::Lead(request), out);
             }
             LeaderRequestWork::Read(Some(leases)) => {
                 self.forwarding.send(leader, vec![id], Ask::LeaseTimes(leases), out);

@@ -162,7 +162,7 @@ impl LeaderStepContext<'_> {
             }
             LeaderRequestWork::Lead(request) => {
                 self.clients.on_accepted(id, term);
-                self.lead(now, requester, request, None);
+                self.lead(now, requester, *request, None);
             }
             LeaderRequestWork::Write(command) => {
                 if self.parts.leases.renew(self.replica, &command, requester) {

@@ -14,16 +14,17 @@ use crate::consensus::log::Entry;
 use crate::modes::raft::message::LeaseRange;
 use crate::modes::raft::query::StateQuery;
 
-/// How a client's request is executed.
+/// How a client's request is executed. The large variants are boxed, so that the many writes which
+/// wait for their commit stay small.
 #[derive(Debug)]
 pub(super) enum RequestDispatch {
     /// A write, encoded as a command for the Raft log. `is_tagged` is true if the write is safe to
     /// retry, usually because it has a request id by which duplicates are detected.
     Write { command: Bytes, is_tagged: bool },
     /// A read of this node's state.
-    Read(StateQuery),
+    Read(Box<StateQuery>),
     /// An administrative request that the leader executes, such as a membership change.
-    Lead(Request),
+    Lead(Box<Request>),
     /// A lock request that has entered the lock's queue, and waits to be granted. The number is its
     /// fencing token.
     Await(u64),
@@ -37,7 +38,7 @@ impl RequestDispatch {
         rules: &Rules,
     ) -> (Self, ReadFreshness) {
         let Call { tag, once, user, request, .. } = call;
-        let read = |request, freshness| (Self::Read(StateQuery::Client(request)), freshness);
+        let read = |request, freshness| (Self::Read(StateQuery::Client(request).into()), freshness);
         match request.kind() {
             Kind::Write if request.is_write() => {
                 let tag = tag.as_ref().and_then(Tag::of);
@@ -50,7 +51,7 @@ impl RequestDispatch {
                 let command = command.encode(&Origin { tag, actor, is_limited, once });
                 (Self::Write { command, is_tagged: tag.is_some() }, ReadFreshness::Linearizable)
             }
-            Kind::Lead => (Self::Lead(request), ReadFreshness::Linearizable),
+            Kind::Lead => (Self::Lead(request.into()), ReadFreshness::Linearizable),
             // These reads use only this node's own state, so that they work without a majority.
             Kind::Own => read(request, ReadFreshness::Stale),
             Kind::Write | Kind::Read => {
@@ -77,7 +78,8 @@ impl RequestDispatch {
     /// If this request asks who holds a lock (the `leader` operation), returns the lock's name.
     /// Such a request may wait for the lock's next holder.
     pub(super) fn observed_lock(&self) -> Option<&Key> {
-        let Self::Read(StateQuery::Client(Request::Leader(leader))) = self else { return None };
+        let Self::Read(query) = self else { return None };
+        let StateQuery::Client(Request::Leader(leader)) = &**query else { return None };
         Some(&leader.name)
     }
 
@@ -87,7 +89,7 @@ impl RequestDispatch {
         match self {
             Self::Read(query) => {
                 matches!(
-                    query,
+                    **query,
                     StateQuery::ModesSet(_) | StateQuery::ModeSetAt(_) | StateQuery::RulesSet
                 )
             }
@@ -136,9 +138,8 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
 }
 
 /// The work that this node, as the leader, does for a request from one of its own clients.
-#[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
 pub(super) enum LeaderRequestWork {
     Write(Bytes),
     Read(Option<LeaseRange>),
-    Lead(Request),
+    Lead(Box<Request>),
 }

@@ -266,8 +266,10 @@ impl PendingRequests {
     /// Stores, for a read of leases, how many milliseconds each lease has left at the leader.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
-            if let RequestDispatch::Read(StateQuery::Client(request)) = &pending.action {
-                pending.action = RequestDispatch::Read(StateQuery::Timed(request.clone(), times));
+            if let RequestDispatch::Read(query) = &mut pending.action
+                && let StateQuery::Client(request) = &**query
+            {
+                **query = StateQuery::Timed(request.clone(), times);
             }
         });
     }
@@ -277,7 +279,7 @@ impl PendingRequests {
     /// gets its reply only once the write is in effect here.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
-            pending.action = RequestDispatch::Read(query);
+            pending.action = RequestDispatch::Read(query.into());
             pending.is_uncertain = true; // Then a failure never says that nothing was done.
         });
     }

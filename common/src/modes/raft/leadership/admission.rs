@@ -140,7 +140,7 @@ impl WriteAdmission {
         let coming = self.once_bytes;
         let max = answers_max(quota);
         if known <= max && coming == 0 {
-            return Ok(());
+            return Ok(()); // Any write fits, so this one need not be decoded.
         }
         let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
         if known > max {
