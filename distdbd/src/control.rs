@@ -119,7 +119,7 @@ impl ClientAcceptor {
         let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
             return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };
-        let transport = ClientTransport::Socket(Arc::new(self.reactor.add(stream, connection)?));
+        let transport = ClientTransport::Socket(self.reactor.add(stream, connection)?);
         let node = self.node.clone();
         let inputs = self.inputs.clone();
         let writers = self.writers.clone();

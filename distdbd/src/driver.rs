@@ -438,7 +438,7 @@ impl Driver {
                 self.housekeeping.on_work(now);
                 if self.housekeeping.is_wall_due(now) {
                     self.send_wall_clock(effects);
-                    now = Instant::now();
+                    now = Instant::now(); // The core's time must not run backwards.
                 }
                 self.must_yield |= taken.time_slice.is_some();
                 let secret = invite::generate_secret(&mut call);

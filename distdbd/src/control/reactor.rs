@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Poll, Waker};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
@@ -46,24 +46,20 @@ const INPUT_ENDED: EpollFlags = CLOSED.union(EpollFlags::EPOLLRDHUP);
 const READABLE: EpollFlags = INPUT_ENDED.union(EpollFlags::EPOLLIN);
 const WRITABLE: EpollFlags = CLOSED.union(EpollFlags::EPOLLOUT);
 
-/// The epoll set of the clients' sockets, and who waits for each socket.
+/// The epoll set of the clients' sockets.
 pub(crate) struct SocketReactor {
     epoll: Epoll,
-    sockets: Mutex<FxHashMap<u64, SocketState>>,
+    sockets: Mutex<FxHashMap<u64, Weak<ClientSocket>>>,
 }
 
+/// The readiness of a socket, and who waits for it.
 struct SocketState {
     /// The events that were reported and still hold, as far as reads and writes have shown.
     ready: EpollFlags,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    idle: Option<IdleReader>,
-}
-
-/// The reader of a connection that has no task.
-struct IdleReader {
-    socket: Arc<ClientSocket>,
-    on_input: InputCallback,
+    /// The reader of a connection that has no task.
+    idle: Option<InputCallback>,
 }
 
 type InputCallback = Box<dyn FnOnce(Vec<u8>) + Send>;
@@ -83,6 +79,7 @@ pub(crate) struct ClientSocket {
     stream: UnixStream,
     connection: u64,
     reactor: Arc<SocketReactor>,
+    state: Mutex<SocketState>,
 }
 
 impl SocketReactor {
@@ -104,13 +101,16 @@ impl SocketReactor {
         self: &Arc<Self>,
         stream: tokio::net::UnixStream,
         connection: u64,
-    ) -> io::Result<ClientSocket> {
+    ) -> io::Result<Arc<ClientSocket>> {
         let stream = stream.into_std()?;
         self.epoll.add(&stream, EpollEvent::new(INTEREST, connection))?;
         let ready = EpollFlags::empty();
-        let state = SocketState { ready, reader: None, writer: None, idle: None };
-        assert!(self.sockets().insert(connection, state).is_none(), "a number is used once");
-        Ok(ClientSocket { stream, connection, reactor: Arc::clone(self) })
+        let state = Mutex::new(SocketState { ready, reader: None, writer: None, idle: None });
+        let socket =
+            Arc::new(ClientSocket { stream, connection, reactor: Arc::clone(self), state });
+        let before = self.sockets().insert(connection, Arc::downgrade(&socket));
+        assert!(before.is_none(), "a number is used once");
+        Ok(socket)
     }
 
     async fn run(polled: AsyncFd<Arc<Self>>) {
@@ -124,23 +124,7 @@ impl SocketReactor {
         }
     }
 
-    /// Wakes the tasks that wait for `event`. Returns the socket's idle reader, if it can now read.
-    fn on_event(&self, event: &EpollEvent) -> Option<IdleReader> {
-        let mut sockets = self.sockets();
-        let state = sockets.get_mut(&event.data())?;
-        state.ready |= event.events();
-        let is_readable = state.ready.intersects(READABLE);
-        let reader = state.reader.take_if(|_| is_readable);
-        let writer = state.writer.take_if(|_| state.ready.intersects(WRITABLE));
-        let idle = state.idle.take_if(|_| is_readable);
-        drop(sockets);
-        for waker in reader.into_iter().chain(writer) {
-            waker.wake();
-        }
-        idle
-    }
-
-    fn sockets(&self) -> MutexGuard<'_, FxHashMap<u64, SocketState>> {
+    fn sockets(&self) -> MutexGuard<'_, FxHashMap<u64, Weak<ClientSocket>>> {
         self.sockets.lock().expect("no holder panics")
     }
 }
@@ -163,11 +147,8 @@ impl SocketPoller {
         let count = count.expect("a poll that does not wait is not interrupted");
         for events in events[..count].chunks(READS_PER_RUN) {
             for event in events {
-                let Some(idle) = reactor.on_event(event) else { continue };
-                // A socket reports its error only once, so leave that to the callback's read.
-                let is_closed = event.events().intersects(CLOSED);
-                let read = if is_closed { Ok(0) } else { idle.socket.try_read(scratch) };
-                run.push((idle.on_input, scratch[..read.unwrap_or(0)].to_vec()));
+                let socket = reactor.sockets().get(&event.data()).and_then(Weak::upgrade);
+                run.extend(socket.and_then(|socket| socket.on_event(event.events(), scratch)));
             }
             for (on_input, input) in run.drain(..) {
                 // The callbacks share this task's budget. Once that is used up, the other tasks get
@@ -187,19 +168,37 @@ impl AsRawFd for SocketReactor {
 }
 
 impl ClientSocket {
+    /// Wakes the tasks that wait for `events`. If the socket is idle and readable, returns its
+    /// callback with the input, which is read through `scratch`.
+    fn on_event(&self, events: EpollFlags, scratch: &mut [u8]) -> Option<(InputCallback, Vec<u8>)> {
+        let mut state = self.state();
+        state.ready |= events;
+        let ready = state.ready;
+        let reader = state.reader.take_if(|_| ready.intersects(READABLE));
+        let writer = state.writer.take_if(|_| ready.intersects(WRITABLE));
+        let idle = state.idle.take_if(|_| ready.intersects(READABLE));
+        drop(state);
+        for waker in reader.into_iter().chain(writer) {
+            waker.wake();
+        }
+        let on_input = idle?;
+        // A socket reports its error only once, so leave that to the callback's read.
+        let read = if events.intersects(CLOSED) { Ok(0) } else { self.try_read(scratch) };
+        Some((on_input, scratch[..read.unwrap_or(0)].to_vec()))
+    }
+
     /// Whether input may be waiting, or has ended.
     pub(super) fn is_readable(&self) -> bool {
-        self.with_state(|state| state.ready.intersects(READABLE))
+        self.state().ready.intersects(READABLE)
     }
 
     /// Makes the reactor read the socket once it is readable, which it must not be yet, and call
     /// `callback` with the bytes. If there are none, the callback must read the socket itself.
-    pub(super) fn on_input(self: &Arc<Self>, callback: impl FnOnce(Vec<u8>) + Send + 'static) {
-        let idle = IdleReader { socket: Arc::clone(self), on_input: Box::new(callback) };
-        let was_readable = self.with_state(|state| {
-            state.idle = Some(idle);
-            state.ready.intersects(READABLE)
-        });
+    pub(super) fn on_input(&self, callback: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let mut state = self.state();
+        state.idle = Some(Box::new(callback));
+        let was_readable = state.ready.intersects(READABLE);
+        drop(state);
         assert!(!was_readable, "no further event might follow");
     }
 
@@ -228,7 +227,7 @@ impl ClientSocket {
         let may_have_more =
             |read: &RecvMsg| read.bytes == space || read.flags.contains(ReturnFlags::CTRUNC);
         if !read.as_ref().is_ok_and(may_have_more) {
-            self.with_state(|state| state.ready.remove(EpollFlags::EPOLLIN));
+            self.state().ready.remove(EpollFlags::EPOLLIN);
         }
         Ok(read?.bytes)
     }
@@ -249,7 +248,7 @@ impl ClientSocket {
 
     /// Waits until a write would not block. Only meanwhile is the socket polled for that.
     pub(super) async fn writable(&self) -> io::Result<()> {
-        self.with_state(|state| state.ready.remove(EpollFlags::EPOLLOUT));
+        self.state().ready.remove(EpollFlags::EPOLLOUT);
         self.poll_for(INTEREST | EpollFlags::EPOLLOUT)?;
         self.until(WRITABLE, |state| &mut state.writer).await;
         self.poll_for(INTEREST)
@@ -267,28 +266,25 @@ impl ClientSocket {
     /// Waits for one of `events`. `waker` selects where the waiting task is noted.
     async fn until(&self, events: EpollFlags, waker: fn(&mut SocketState) -> &mut Option<Waker>) {
         std::future::poll_fn(|context| {
-            self.with_state(|state| {
-                if state.ready.intersects(events) {
-                    return Poll::Ready(());
-                }
-                *waker(state) = Some(context.waker().clone());
-                Poll::Pending
-            })
+            let mut state = self.state();
+            if state.ready.intersects(events) {
+                return Poll::Ready(());
+            }
+            *waker(&mut state) = Some(context.waker().clone());
+            Poll::Pending
         })
         .await;
     }
 
-    fn with_state<T>(&self, act: impl FnOnce(&mut SocketState) -> T) -> T {
-        act(self.reactor.sockets().get_mut(&self.connection).expect("only `drop` removes it"))
+    fn state(&self) -> MutexGuard<'_, SocketState> {
+        self.state.lock().expect("no holder panics")
     }
 }
 
 impl Drop for ClientSocket {
     fn drop(&mut self) {
-        // Closing the socket removes it from the epoll set. The state is dropped after the lock is
-        // released, because a waker may own the last reference to another socket.
-        let state = self.reactor.sockets().remove(&self.connection);
-        drop(state);
+        // Closing the socket removes it from the epoll set.
+        self.reactor.sockets().remove(&self.connection);
     }
 }
 

@@ -86,6 +86,6 @@ impl ClientTransport {
     #[cfg(test)]
     pub(super) fn of_socket(socket: tokio::net::UnixStream) -> Self {
         let reactor = crate::control::reactor::SocketReactor::start().expect("a reactor");
-        Self::Socket(Arc::new(reactor.add(socket, 1).expect("it is open")))
+        Self::Socket(reactor.add(socket, 1).expect("it is open"))
     }
 }

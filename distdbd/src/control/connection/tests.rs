@@ -148,8 +148,7 @@ async fn a_crowd_is_served_by_the_reactor_alone() {
     for connection in 0..CLIENTS as u64 {
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let peer = UnixPeerCredentials::of(&ours).expect("ids");
-        let socket =
-            ClientTransport::Socket(Arc::new(reactor.add(ours, connection).expect("open")));
+        let socket = ClientTransport::Socket(reactor.add(ours, connection).expect("open"));
         let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
         let node = "node1".parse().expect("a name");
         serve(socket, peer, flow, connection, node, inputs.clone(), TaskTracker::new()).await;
