@@ -73,7 +73,7 @@ pub(crate) struct ClientConnection {
     /// space for eleven, and most connections have one.
     waiting: BTreeMap<u64, Box<UnansweredRequest>>,
     /// The answered requests whose last lines are still in `lines`. They keep their permits until
-    /// those lines are sent.
+    /// those lines are sent. See [`Self::retire`] for the exception.
     #[expect(clippy::vec_box, reason = "the boxes come from `waiting`")]
     answered: Vec<Box<UnansweredRequest>>,
     /// The number of watches among the waiting requests.
@@ -282,7 +282,7 @@ impl ConnectedClients {
         let is_slow =
             matches!(answer, Answer::Watch(_)) && !answer.is_last() && !client.is_writable();
         if answer.is_last() || is_slow {
-            client.answered.extend(client.waiting.remove(&request.sequence));
+            client.retire(request.sequence);
             client.watches -= usize::from(is_watch);
         }
         if let (Some(stopwatch), Answer::Reply(_, outcome)) = (stopwatch, &answer) {
@@ -531,6 +531,17 @@ impl ClientConnection {
 
     pub(crate) fn close_input(&self) {
         self.reply_sender.close_input();
+    }
+
+    /// Removes a request that is about to get its last answer. If that is short and first in line,
+    /// the request's permits are freed at once: one short reply per connection needs no budget.
+    fn retire(&mut self, sequence: u64) {
+        let request = self.waiting.remove(&sequence).expect("it has been waiting");
+        if request.long_reply.is_some() || !self.lines.is_empty() {
+            self.answered.push(request);
+        } else {
+            self.flow.request_bytes.give_back(request.taken.bytes);
+        }
     }
 
     fn flush(&mut self, buffer: &mut EncodedReplyLines) {

@@ -66,6 +66,24 @@ async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
     }
 }
 
+#[tokio::test]
+async fn only_the_first_unsent_reply_of_a_connection_frees_its_memory_early() {
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
+    let (_theirs, flow) = connect(&mut clients, 1);
+    for sequence in 1..=3 {
+        flow.request_bytes.add(100);
+        let id = RequestId { connection: 1, sequence };
+        let taken = RequestPermits { bytes: 100, ..RequestPermits::default() };
+        assert!(clients.expect(id, &Call::new(Request::Live), taken));
+        let header = Header::of("node1".parse().expect("a name"));
+        assert!(clients.answer(id, Answer::Reply(header, any_answer())).is_none());
+    }
+    assert_eq!(flow.request_bytes.bytes(), 200);
+    clients.flush();
+    assert_eq!(flow.request_bytes.bytes(), 0);
+}
+
 /// The short answer is sent at once, although twenty answers of 1 MB are ahead of it.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
