@@ -56,10 +56,37 @@ pub struct PrefixHistory {
 
 /// A change, with its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "KeyVersionFields")]
 pub struct KeyVersion {
     pub key: Key,
     #[serde(flatten)]
     pub version: Version,
+}
+
+/// The JSON fields of a [`KeyVersion`]. With `flatten`, serde would buffer each of them twice.
+#[derive(Deserialize)]
+struct KeyVersionFields {
+    key: Key,
+    #[serde(rename = "type")]
+    kind: EventKind,
+    revision: u64,
+    value: Option<TextBytes>,
+    value_b64: Option<Base64Bytes>,
+    version: Option<u64>,
+    node: Option<String>,
+    user: Option<String>,
+    uid: Option<u32>,
+    unix_ms: Option<u64>,
+}
+
+impl From<KeyVersionFields> for KeyVersion {
+    fn from(fields: KeyVersionFields) -> Self {
+        let KeyVersionFields { key, kind, revision, value, value_b64, version, unix_ms, .. } =
+            fields;
+        let author = fields.node.zip(fields.user).zip(fields.uid);
+        let by = author.map(|((node, user), uid)| By { node, user, uid });
+        Self { key, version: Version { kind, revision, value, value_b64, version, by, unix_ms } }
+    }
 }
 
 /// The keys that differ between two revisions.

@@ -140,6 +140,8 @@ fn rows_of_prefix(
     let modes = prefix_update::raft_modes(client, prefix)?;
     let changes = match last_changes(client, prefix, limit) {
         Ok((floor, changes)) if changes.len() == limit => return Ok((floor, changes)),
+        // Nothing was compacted, so no key is older than these changes.
+        Ok((..=1, changes)) => return Ok((1, changes)),
         Ok((_, changes)) => Some(changes),
         // A daemon of release 0.7.0.
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => None,
