@@ -254,22 +254,23 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_follow_the_spilled_ones_even_if_the_socket_has_space_again() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let ours = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut theirs, _) = listener.accept().await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let ours = TcpStream::connect(address).await.expect("it listens");
+        let (mut theirs, _) = listener.accept().await.expect("a connection");
         let (_reading, stream) = ours.into_split();
-        stream.writable().await.unwrap();
+        stream.writable().await.expect("it is open");
         let mut writer = SpillingWriter { stream: &stream, spilled: Vec::new() };
         let mut written = Vec::new();
         while writer.spilled.is_empty() {
             let piece = [(written.len() % 251).to_le_bytes()[0]; 10_007];
-            writer.write_all(&piece).unwrap();
+            writer.write_all(&piece).expect("it takes everything");
             written.extend(piece);
         }
         let mut received = vec![0; written.len() - writer.spilled.len()];
-        theirs.read_exact(&mut received).await.unwrap();
-        stream.writable().await.unwrap();
-        writer.write_all(b"last").unwrap();
+        theirs.read_exact(&mut received).await.expect("they were sent");
+        stream.writable().await.expect("it is open");
+        writer.write_all(b"last").expect("it takes everything");
         assert!([received, writer.spilled].concat() == [written, b"last".to_vec()].concat());
     }
 }
