@@ -9,6 +9,10 @@
 //!
 //! The queue of pending requests is the window. A full queue blocks the sender but never the
 //! receiver, so answers are always read, and the two ends cannot deadlock.
+//!
+//! *Not done:* input that alternates between writes and reads waits for a sync at each write. If a
+//! write did not wait for an earlier read, that read could see another client's reaction to the
+//! write. A read at an earlier write's revision would be exact, but could fail after a compaction.
 
 mod sender;
 mod source;
