@@ -171,15 +171,28 @@ is_busy() {
     is_refused items render --jinja <(echo '{{ ("a" * 9000000) | zip("a" * 9000000) }}') - --once
 }
 
-@test "a file of very many tiny parts is refused" {
-    items=$(repeated 8000000 1,)
-    printf '{"a": [%s1]}' "$items" >list.json
-    printf 'a: [[%s1]]' "$items" >nested.yaml
-    printf 'a = [%s1]' "$items" >list.toml
+# Each of these files takes a debug build many seconds, so each has its own test and time limit.
+@test "a JSON file of very many tiny parts is refused" {
+    printf '{"a": [%s1]}' "$(repeated 8000000 1,)" >list.json
+    is_refused 'names and values' apply list.json app/
+}
+
+@test "a YAML file of very many tiny parts in brackets is refused" {
+    printf 'a: [[%s1]]' "$(repeated 8000000 1,)" >nested.yaml
+    is_refused 'names and values' apply nested.yaml app/
+}
+
+@test "a YAML file of very many tiny lines is refused" {
     { echo a: && yes -- - | head -n 8000000; } >block.yaml
-    for file in list.json nested.yaml list.toml block.yaml; do
-        is_refused 'names and values' apply $file app/
-    done
+    is_refused 'names and values' apply block.yaml app/
+}
+
+@test "a TOML file of very many tiny parts is refused" {
+    printf 'a = [%s1]' "$(repeated 8000000 1,)" >list.toml
+    is_refused 'names and values' apply list.toml app/
+}
+
+@test "an env file of very many tiny parts is refused" {
     seq -f K%.0f=1 1000001 >many.env
     is_refused 'more than 1000000 names' import many.env
     [ -x /usr/bin/time ] || skip 'GNU time is not installed'
