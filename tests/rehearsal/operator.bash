@@ -67,6 +67,7 @@ END
 }
 
 start_gateway() {
+    await_healthy "$1"
     install_certificate "$1"
     operate "$1" <<END
 printf 'DISTDB_ETCD_%s\n' LISTEN=$NET.$1:2379 CLIENT_CA=/etc/distdb-etcd/ca.crt \

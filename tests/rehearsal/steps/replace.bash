@@ -33,7 +33,6 @@ for n in "${running[@]}"; do
     discard_machine "$n"
     install_machine "$n" new.deb
     start_node "$n" "DISTDB_JOIN=$NET.1,$NET.2,$NET.3"
-    await_healthy "$n"
     start_gateway "$n"
     [ "$n" != "$BACKUP_MACHINE" ] || start_backup
     first_revision=$(($(last_seen "$n") + 1)) start_local_clients "$n"

@@ -50,7 +50,6 @@ restore_twice() {
     install_machine $RESTORED new.deb
     start_node $RESTORED "DISTDB_LISTEN=$NET.$RESTORED:7101 DISTDB_BOOTSTRAP=true"
     start_gateway $RESTORED
-    await_healthy $RESTORED
     start_apiserver "${urls[RESTORED]}" --etcd-cafile ca.crt --etcd-certfile client.crt --etcd-keyfile client.key
     expect '*created' kubectl create namespace restores
     for day in monday tuesday; do
