@@ -315,6 +315,7 @@ impl JsonObjectWriter {
     }
 
     /// Writes a field with serde, or nothing if `value` is `None`.
+    #[inline(always)]
     pub(crate) fn some(&mut self, name: &str, value: Option<&impl Serialize>) {
         if let Some(value) = value {
             self.json(name, "", value);
@@ -360,6 +361,7 @@ impl JsonObjectWriter {
         value.append_to(&mut self.0);
     }
 
+    #[inline(always)]
     pub(crate) fn object(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
         self.name(name, "");
         self.nest(fill);

@@ -304,7 +304,7 @@ impl<'a> View<'a> {
         Self { lease: Some(LeaseUse::Id(lease)), ..self }.in_raft()
     }
 
-    #[inline]
+    #[inline(always)] // For the same reason as `Request::view`.
     fn put(put: &'a Put) -> Self {
         let access =
             KeyAccess::store(&put.key, Some(&put.value), put.lease).only_if(&put.conditions);

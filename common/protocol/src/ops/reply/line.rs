@@ -1,8 +1,8 @@
-//! Writes replies. Keys and values are copied directly into the line, because serde would inspect
-//! each of their bytes, which takes longer than the rest of a read.
+//! Writes replies. Keys, values and the names of common fields are copied directly into the line,
+//! because serde would inspect each of their bytes, which takes longer than the rest of a read.
 
 use crate::ops::codec::{JsonField, JsonObjectWriter};
-use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
+use crate::ops::reply::{Get, Header, Item, List, Reply, ReplyLine};
 use crate::ops::scan::Page;
 
 impl ReplyLine<Reply> {
@@ -12,7 +12,7 @@ impl ReplyLine<Reply> {
         JsonObjectWriter::append(bytes, |line| {
             line.some("id", id.as_ref());
             ok.put("ok", line);
-            line.json("header", "", header);
+            line.object("header", |to| header.write(to));
             line.some("error", error.as_ref());
             match result {
                 Some(Reply::Get(get)) => line.object("result", |result| get.write(result)),
@@ -21,6 +21,20 @@ impl ReplyLine<Reply> {
                 other => line.some("result", other.as_ref()),
             }
         });
+    }
+}
+
+impl Header {
+    fn write(&self, to: &mut JsonObjectWriter) {
+        let Self { node, mode, term, revision, modes_revision, served } = self;
+        to.text("node", node.as_str().as_bytes());
+        if let Some(mode) = mode {
+            to.text("mode", mode.as_str().as_bytes());
+        }
+        to.some("term", term.as_ref());
+        to.some("revision", revision.as_ref());
+        to.some("modes_revision", modes_revision.as_ref());
+        to.some("served", served.as_ref());
     }
 }
 
@@ -89,9 +103,10 @@ mod tests {
     use super::*;
     use crate::identity::LeaseId;
     use crate::key::Key;
+    use crate::modes::Mode;
     use crate::ops::Id;
     use crate::ops::failure::Failure;
-    use crate::ops::reply::Header;
+    use crate::ops::reply::Served;
 
     proptest! {
         #[test]
@@ -99,6 +114,7 @@ mod tests {
             key in "[\0 -~ä]{1,30}",
             value in prop::option::of(prop::collection::vec(0x1d..0x82_u8, 0..40)),
             (number, flag, context) in any::<(Option<u64>, bool, Option<String>)>(),
+            mode in prop::option::of(prop::sample::select(&[Mode::Raft, Mode::Causal, Mode::Broadcast])),
         ) {
             let key = Key::from_bytes(key.as_bytes()).expect("a key");
             let value = value.map(|bytes| bytes.try_into().expect("short"));
@@ -108,7 +124,8 @@ mod tests {
             let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number, omitted: number, checksum: flag.then_some(7) };
             let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
             for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Ok(Reply::Page(page)), Err(Failure::bad_request("no"))] {
-                let header = Header::of("n1".parse().expect("a name"));
+                let node = "n1".parse().expect("a name");
+                let header = Header { node, mode, term: number, revision: flag.then_some(3), modes_revision: number.map(|n| n / 2), served: flag.then_some(Served::Stale) };
                 let (line, mut bytes) = (ReplyLine::new(number.map(Id::Unsigned), header, outcome), Vec::new());
                 line.append_to(&mut bytes);
                 prop_assert_eq!(String::from_utf8(bytes).ok(), serde_json::to_string(&line).ok());
