@@ -7,6 +7,7 @@
 //! [`crate::node::Node::submit`] instead. The node then holds the effects until [`Input::Durable`].
 
 pub mod allowance;
+pub mod by_sequence;
 mod delegated_replies;
 pub(crate) mod held_effects;
 mod input;

@@ -55,7 +55,7 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) enum ClientInput {
     /// A client has connected.
-    Opened { connection: u64, client: ClientConnection },
+    Opened { connection: u64, client: Box<ClientConnection> },
     /// A client has sent a request. `taken` is what the request has reserved under the memory and
     /// fairness limits. `call` is boxed, because this enum is moved many times.
     Request { id: RequestId, call: Box<Call>, taken: RequestPermits },

@@ -433,7 +433,7 @@ impl Driver {
 
     fn on_client(&mut self, mut now: Instant, input: ClientInput, effects: &mut Effects<Node>) {
         match input {
-            ClientInput::Opened { connection, client } => self.clients.open(connection, client),
+            ClientInput::Opened { connection, client } => self.clients.open(connection, *client),
             ClientInput::Request { id, mut call, taken } => {
                 self.housekeeping.on_work(now);
                 if self.housekeeping.is_wall_due(now) {
@@ -444,7 +444,7 @@ impl Driver {
                 let secret = invite::generate_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
-                    self.on_request(self.time_of(now), id, *call, effects);
+                    self.on_request(self.time_of(now), id, call, effects);
                 }
             }
             ClientInput::Answered { id, outcome } => {

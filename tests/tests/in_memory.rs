@@ -286,7 +286,7 @@ impl Fleet {
         self.requests += 1;
         self.reply = None;
         let id = RequestId { connection: 1, sequence: self.requests };
-        self.step(machine, Input::Request { id, call: Call::new(request) });
+        self.step(machine, Input::Request { id, call: Call::new(request).into() });
     }
 
     /// Lets so many heartbeats pass.

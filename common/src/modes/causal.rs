@@ -229,7 +229,7 @@ impl Protocol for Causal {
             Input::PeerUp(hello) => self.on_peer_up(now, hello.node, effects),
             Input::PeerDown(peer) => self.on_peer_down(now, peer, effects),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Request { id, call } => self.on_request(now, id, call, effects),
+            Input::Request { id, call } => self.on_request(now, id, *call, effects),
             Input::Abandoned(request) => {
                 self.ack_waiters.forget(request);
                 self.parked.forget(request);

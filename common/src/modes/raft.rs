@@ -298,7 +298,7 @@ impl RaftMode {
         &mut self,
         now: Time,
         id: RequestId,
-        call: Call,
+        call: Box<Call>,
         effects: &mut Effects,
     ) {
         self.replica.begin_step(now);
@@ -315,7 +315,7 @@ impl RaftMode {
         &mut self,
         now: Time,
         id: RequestId,
-        call: Call,
+        call: Box<Call>,
         form: FullOrPartialReply,
         effects: &mut Effects,
     ) {

@@ -24,7 +24,7 @@ impl Node {
         &mut self,
         now: Time,
         id: RequestId,
-        mut call: Call,
+        mut call: Box<Call>,
         effects: &mut Effects<Self>,
     ) {
         let permitted = self.permit(&mut call);
@@ -45,7 +45,7 @@ impl Node {
             return self.dispatch_to_mode(now, id, call, target, effects);
         }
         let needs = required_durability(&call.request);
-        if let Some(outcome) = self.answer_locally(now, id, call, effects) {
+        if let Some(outcome) = self.answer_locally(now, id, *call, effects) {
             let answer = Answer::Reply(self.header(), outcome);
             effects.needing(needs, |effects| effects.answer(id, answer));
         }
@@ -121,7 +121,7 @@ impl Node {
         &mut self,
         now: Time,
         id: RequestId,
-        call: Call,
+        call: Box<Call>,
         target: Result<Mode, Failure>,
         effects: &mut Effects<Self>,
     ) {

@@ -311,7 +311,7 @@ pub(super) mod tests {
     fn refused(node: &mut Node, request: Request) -> ErrorCode {
         let mut effects = Effects::default();
         let id = RequestId { connection: 1, sequence: 1 };
-        let input = Input::Request { id, call: Call::new(request) };
+        let input = Input::Request { id, call: Call::new(request).into() };
         node.step(Time::default(), input, &mut effects);
         let outbox = effects.commit(&mut NullStorage).expect("nothing can fail");
         match outbox.answers.as_slice() {

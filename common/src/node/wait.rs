@@ -66,7 +66,7 @@ impl ClientWaitConditions {
 
     /// Removes a waiting request. Returns its condition, or `None` if the request was not waiting.
     pub(super) fn forget(&mut self, request: RequestId) -> Option<Condition> {
-        let ConditionWaiter { condition, .. } = *self.all.take(request)?;
+        let ConditionWaiter { condition, .. } = self.all.take(request)?;
         if let Some(requests) = self.waiting.get_mut(&condition) {
             requests.remove(&request);
             if requests.is_empty() {

@@ -15,7 +15,6 @@ use crate::storage::snapshot::Kind;
 
 /// An event that the driver (the daemon or the simulator) passes to a protocol's `step`. `M` is the
 /// protocol's message type, and `S` its snapshot type.
-#[expect(clippy::large_enum_variant, reason = "requests and messages are what most inputs are")]
 #[derive(Debug, Clone)]
 pub enum Input<M, S> {
     /// The node has started. This is always the first input.
@@ -31,8 +30,9 @@ pub enum Input<M, S> {
     /// A long message is still arriving from a connected peer, so the peer is alive. Its other
     /// messages may be queued behind the long one.
     Receiving(NodeId),
-    /// A client has sent a request. The node's answers to it carry the same `id`.
-    Request { id: RequestId, call: Call },
+    /// A client has sent a request. The node's answers to it carry the same `id`. The call is
+    /// boxed, because it is large, and passes through many layers.
+    Request { id: RequestId, call: Box<Call> },
     /// The client of this request has given up or disconnected, so nobody reads its answers.
     Abandoned(RequestId),
     /// A background disk sync has completed: the batch of write-ahead log records with this id is

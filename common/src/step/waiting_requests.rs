@@ -1,27 +1,33 @@
 //! A table of client requests that wait for an answer, each with an optional deadline.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
 
 use distdb_protocol::time::Time;
+use rustc_hash::FxHashMap;
 
 use crate::step::RequestId;
+use crate::step::by_sequence::BySequence;
 
 /// The number of waiting requests that each client connection is always allowed, even when the
 /// limit for all connections together is reached.
 const ALWAYS_WAITING: usize = 4;
 
-/// Waiting requests, ordered by connection and then by arrival. An index by deadline finds those
-/// that have timed out without a scan.
+/// Waiting requests, by connection and then by arrival. An index by deadline finds those that have
+/// timed out without a scan.
+///
+/// Invariants: each connection in `all` has a request, and `count` is the number of all requests.
 #[derive(Debug)]
 pub(crate) struct WaitingRequests<W> {
-    /// The values are boxed, because a `BTreeMap` moves its values when it inserts and removes.
-    all: BTreeMap<RequestId, (Box<W>, Option<Time>)>,
+    /// No result depends on the order of this map, so the core stays deterministic.
+    all: FxHashMap<u64, BySequence<(W, Option<Time>)>>,
+    count: usize,
     deadlines: BTreeSet<(Time, RequestId)>,
 }
 
 impl<W> Default for WaitingRequests<W> {
     fn default() -> Self {
-        Self { all: BTreeMap::new(), deadlines: BTreeSet::new() }
+        Self { all: FxHashMap::default(), count: 0, deadlines: BTreeSet::new() }
     }
 }
 
@@ -34,14 +40,21 @@ impl<W> WaitingRequests<W> {
     }
 
     pub(crate) fn add(&mut self, request: RequestId, wait: W, deadline: Option<Time>) {
-        let before = self.all.insert(request, (Box::new(wait), deadline));
+        let requests = self.all.entry(request.connection).or_default();
+        let before = requests.insert(request.sequence, (wait, deadline));
+        self.count += usize::from(before.is_none());
         self.reorder(request, before.and_then(|entry| entry.1), deadline);
     }
 
-    pub(crate) fn take(&mut self, request: RequestId) -> Option<Box<W>> {
-        let taken = self.all.remove(&request)?;
-        self.reorder(request, taken.1, None);
-        Some(taken.0)
+    pub(crate) fn take(&mut self, request: RequestId) -> Option<W> {
+        let Entry::Occupied(mut requests) = self.all.entry(request.connection) else { return None };
+        let (wait, deadline) = requests.get_mut().remove(request.sequence)?;
+        if requests.get().is_empty() {
+            requests.remove();
+        }
+        self.count -= 1;
+        self.reorder(request, deadline, None);
+        Some(wait)
     }
 
     fn reorder(&mut self, request: RequestId, from: Option<Time>, to: Option<Time>) {
@@ -52,17 +65,21 @@ impl<W> WaitingRequests<W> {
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&W> {
-        self.all.get(&request).map(|entry| &*entry.0)
+        Some(&self.all.get(&request.connection)?.get(request.sequence)?.0)
     }
 
     pub(crate) fn get_mut(&mut self, request: RequestId) -> Option<&mut W> {
-        self.all.get_mut(&request).map(|entry| &mut *entry.0)
+        self.entry_mut(request).map(|entry| &mut entry.0)
+    }
+
+    fn entry_mut(&mut self, request: RequestId) -> Option<&mut (W, Option<Time>)> {
+        self.all.get_mut(&request.connection)?.get_mut(request.sequence)
     }
 
     /// The waiting requests of a connection, in the order in which they were sent.
-    pub(crate) fn of(&self, connection: u64) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
-        let id = |sequence| RequestId { connection, sequence };
-        self.all.range(id(0)..=id(u64::MAX)).map(|(id, entry)| (id, &*entry.0))
+    pub(crate) fn of(&self, connection: u64) -> impl DoubleEndedIterator<Item = (RequestId, &W)> {
+        let requests = self.all.get(&connection).into_iter().flat_map(BySequence::iter);
+        requests.map(move |(sequence, entry)| (RequestId { connection, sequence }, &entry.0))
     }
 
     /// The first waiting request of `connection` for which `fits` returns true.
@@ -71,7 +88,7 @@ impl<W> WaitingRequests<W> {
         connection: u64,
         fits: impl Fn(&W) -> bool,
     ) -> Option<(RequestId, &mut W)> {
-        let (&request, _) = self.of(connection).find(|(_, wait)| fits(wait))?;
+        let (request, _) = self.of(connection).find(|(_, wait)| fits(wait))?;
         Some((request, self.get_mut(request)?))
     }
 
@@ -79,14 +96,14 @@ impl<W> WaitingRequests<W> {
     pub(crate) fn before(
         &self,
         request: RequestId,
-    ) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
-        self.all
-            .range(RequestId { sequence: 0, ..request }..request)
-            .map(|(id, entry)| (id, &*entry.0))
+    ) -> impl DoubleEndedIterator<Item = (RequestId, &W)> {
+        let all = self.all.get(&request.connection).into_iter();
+        all.flat_map(move |requests| requests.before(request.sequence))
+            .map(move |(sequence, entry)| (RequestId { sequence, ..request }, &entry.0))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.count
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -107,14 +124,19 @@ impl<W> WaitingRequests<W> {
 
     /// Replaces a request's deadline. The new one may be earlier or later.
     pub(crate) fn postpone(&mut self, request: RequestId, deadline: Time) {
-        let Some(entry) = self.all.get_mut(&request) else { return };
+        let Some(entry) = self.entry_mut(request) else { return };
         let before = entry.1.replace(deadline);
         self.reorder(request, before, Some(deadline));
     }
 
-    /// Removes and returns all waiting requests.
+    /// Removes and returns all waiting requests, ordered by their ids.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, W)> + use<W> {
-        std::mem::take(self).all.into_iter().map(|(id, entry)| (id, *entry.0))
+        let mut all = Vec::from_iter(std::mem::take(self).all);
+        all.sort_unstable_by_key(|(connection, _)| *connection);
+        all.into_iter().flat_map(|(connection, requests)| {
+            let id = move |sequence| RequestId { connection, sequence };
+            requests.into_iter().map(move |(sequence, entry)| (id(sequence), entry.0))
+        })
     }
 }
 
@@ -136,5 +158,20 @@ mod tests {
             }
         }
         assert_eq!(waiting.len(), 100 + ALWAYS_WAITING);
+    }
+
+    #[test]
+    fn all_requests_come_out_in_the_order_of_their_ids() {
+        let mut waiting = WaitingRequests::default();
+        let id = |number: u64| RequestId { connection: number % 97, sequence: number % 5 };
+        let mut ids = BTreeSet::new();
+        for number in 0..1_000 {
+            waiting.add(id(number), (), None);
+            ids.insert(id(number));
+            assert_eq!(waiting.take(id(number * 7)).is_some(), ids.remove(&id(number * 7)));
+            assert_eq!(waiting.len(), ids.len());
+        }
+        assert!(waiting.take_all().map(|(id, ())| id).eq(ids));
+        assert!(waiting.is_empty());
     }
 }

@@ -4,11 +4,12 @@
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use common::step::by_sequence::BySequence;
 use common::step::{Answer, RequestId};
 use common::watch::newest::UNREAD_LINES_MAX;
 use distdb_protocol::access::User;
@@ -69,13 +70,10 @@ pub(crate) struct ClientConnection {
     lines: VecDeque<OutgoingReplyLine>,
     /// The approximate size of `lines`.
     bytes: usize,
-    /// The unanswered requests, by sequence number. They are boxed, because a node of the map has
-    /// space for eleven, and most connections have one.
-    waiting: BTreeMap<u64, Box<UnansweredRequest>>,
+    waiting: BySequence<UnansweredRequest>,
     /// The answered requests whose last lines are still in `lines`. They keep their permits until
     /// those lines are sent. See [`Self::retire`] for the exception.
-    #[expect(clippy::vec_box, reason = "the boxes come from `waiting`")]
-    answered: Vec<Box<UnansweredRequest>>,
+    answered: Vec<UnansweredRequest>,
     /// The number of watches among the waiting requests.
     watches: usize,
     /// Whether the client's latest request was a watch or a wait. If so, the end of that request
@@ -164,9 +162,9 @@ impl ConnectedClients {
 
     fn close(&mut self, connection: u64) {
         let Some(client) = self.clients.remove(&connection) else { return };
-        self.unanswered -= client.waiting.values().filter_map(|request| request.stopwatch).count();
-        let id = |sequence| RequestId { connection, sequence };
-        self.abandoned.extend(client.waiting.into_keys().map(id));
+        self.unanswered -= client.waiting.iter().filter_map(|(_, open)| open.stopwatch).count();
+        let id = |(sequence, _)| RequestId { connection, sequence };
+        self.abandoned.extend(client.waiting.iter().map(id));
     }
 
     /// Removes a closed connection. Returns the requests of all closed connections that the core
@@ -214,7 +212,7 @@ impl ConnectedClients {
             resume: 0,
             taken,
         };
-        client.waiting.insert(request.sequence, Box::new(waiting));
+        client.waiting.insert(request.sequence, waiting);
         client.is_listening = stopwatch.is_none();
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
@@ -240,7 +238,7 @@ impl ConnectedClients {
     pub(crate) fn may_change(&self, request: RequestId) -> bool {
         let client = self.clients.get(&request.connection);
         client
-            .and_then(|client| client.waiting.get(&request.sequence))
+            .and_then(|client| client.waiting.get(request.sequence))
             .is_some_and(|waiting| waiting.may_change)
     }
 
@@ -260,7 +258,7 @@ impl ConnectedClients {
     pub(crate) fn answer(&mut self, request: RequestId, mut answer: Answer) -> Option<RequestId> {
         // A client that has disconnected needs no answer.
         let client = self.clients.get_mut(&request.connection)?;
-        let waiting = client.waiting.get_mut(&request.sequence)?;
+        let waiting = client.waiting.get_mut(request.sequence)?;
         if let Some(agent) = &client.flow.agent {
             agent.adapt(&mut answer);
         }
@@ -321,7 +319,7 @@ impl ConnectedClients {
     ) -> Option<RequestId> {
         let client = self.clients.get_mut(&request.connection)?;
         let is_usual = !matches!(line, WatchLine::End { .. }) && client.is_writable();
-        let waiting = client.waiting.get_mut(&request.sequence)?;
+        let waiting = client.waiting.get_mut(request.sequence)?;
         if !is_usual || client.lines.is_empty() {
             return self.answer(request, Answer::Watch(line));
         }
@@ -340,7 +338,7 @@ impl ConnectedClients {
         let mut ends = Vec::new();
         for (&connection, client) in &self.clients {
             let long = client.waiting.iter().filter(|(_, waiting)| waiting.stopwatch.is_none());
-            ends.extend(long.map(|(&sequence, waiting)| {
+            ends.extend(long.map(|(sequence, waiting)| {
                 (RequestId { connection, sequence }, waiting.end(header, failure.clone()))
             }));
         }
@@ -393,7 +391,7 @@ impl ConnectedClients {
         while let Some((until, request)) = self.in_flight.front() {
             let client = self.clients.get_mut(&request.connection);
             if let Some(waiting) =
-                client.and_then(|client| client.waiting.get_mut(&request.sequence))
+                client.and_then(|client| client.waiting.get_mut(request.sequence))
             {
                 if Instant::now() < *until {
                     break;
@@ -407,7 +405,7 @@ impl ConnectedClients {
         {
             let client = self.clients.get_mut(&request.connection);
             if let Some(waiting) =
-                client.and_then(|client| client.waiting.get_mut(&request.sequence))
+                client.and_then(|client| client.waiting.get_mut(request.sequence))
             {
                 waiting.taken.list = None;
                 waiting.lacks_list_permit = true;
@@ -522,7 +520,7 @@ impl ClientConnection {
             user,
             lines: VecDeque::new(),
             bytes: 0,
-            waiting: BTreeMap::new(),
+            waiting: BySequence::default(),
             answered: Vec::new(),
             watches: 0,
             is_listening: false,
@@ -536,7 +534,7 @@ impl ClientConnection {
     /// Removes a request that is about to get its last answer. If that is short and first in line,
     /// the request's permits are freed at once: one short reply per connection needs no budget.
     fn retire(&mut self, sequence: u64) {
-        let request = self.waiting.remove(&sequence).expect("it has been waiting");
+        let request = self.waiting.remove(sequence).expect("it has been waiting");
         if request.long_reply.is_some() || !self.lines.is_empty() {
             self.answered.push(request);
         } else {
@@ -554,7 +552,6 @@ impl ClientConnection {
         // the allocator hands out memory that was just freed.
         if self.waiting.is_empty() {
             self.lines = VecDeque::new();
-            self.waiting.clear();
         }
         for answered in std::mem::take(&mut self.answered) {
             self.flow.request_bytes.give_back(answered.taken.bytes);

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use common::step::RequestId;
@@ -29,7 +29,7 @@ use crate::control::limits::memory_budget::{
     REQUEST_BYTES, RequestPermits, unless_permit_is_needed,
 };
 use crate::control::limits::user_share::UserQuotaPermit;
-use crate::control::reactor::ClientSocket;
+use crate::control::reactor::{ClientSocket, EagerSpawner};
 use crate::control::reply_writer::ReplySender;
 use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::transport::ClientTransport;
@@ -61,13 +61,13 @@ pub(super) async fn serve(
         None => flow.share.names.of_client(peer, node.clone()).await,
     };
     let known = Some((credentials, Arc::clone(&user)));
-    let client = ClientConnection::new(reply_sender.clone(), Arc::clone(&flow), known);
+    let client = ClientConnection::new(reply_sender.clone(), Arc::clone(&flow), known).into();
     if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
         return; // The process ends.
     }
     let sequence = 0;
     RequestReader { stream, connection, node, sequence, reply_sender, inputs, flow, user }
-        .resume(Vec::new());
+        .resume(Vec::new(), &mut EagerSpawner::new());
 }
 
 struct RequestReader {
@@ -100,11 +100,8 @@ enum ReadLoopAction {
 
 impl RequestReader {
     /// Handles `input` and any further bytes at once, and continues in a new task if it has to wait.
-    fn resume(self, input: Vec<u8>) {
-        let mut serving = Box::pin(self.serve_input(input));
-        if serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            tokio::spawn(serving);
-        }
+    fn resume(self, input: Vec<u8>, spawner: &mut EagerSpawner) {
+        spawner.spawn(self.serve_input(input));
     }
 
     /// Reads requests, and then either leaves the idle socket to the reactor, or reports the end of
@@ -123,7 +120,7 @@ impl RequestReader {
         };
         match idle_socket {
             // Whoever cancels `broken` also closes the socket's input, which resumes the reader.
-            Some(socket) => socket.on_input(|input| self.resume(input)),
+            Some(socket) => socket.on_input(|input, spawner| self.resume(input, spawner)),
             None => drop(self.inputs.send(ClientInput::Closed { connection }).await),
         }
     }

@@ -15,7 +15,7 @@ use std::net::Shutdown;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use rustc_hash::FxHashMap;
@@ -23,6 +23,7 @@ use rustix::net::{RecvFlags, RecvMsg, ReturnFlags, SendFlags, recvmsg, send};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::coop;
+use tokio_util::sync::ReusableBoxFuture;
 
 use crate::control::request_buffer::SHORT_LINE_BYTES;
 
@@ -62,7 +63,11 @@ struct SocketState {
     idle: Option<InputCallback>,
 }
 
-type InputCallback = Box<dyn FnOnce(Vec<u8>) + Send>;
+type InputCallback = Box<dyn FnOnce(Vec<u8>, &mut EagerSpawner) + Send>;
+
+/// Runs futures at once, and starts a task only for one that has to wait. The others share one
+/// allocation, which therefore stays in the CPU's cache.
+pub(super) struct EagerSpawner(ReusableBoxFuture<'static, ()>);
 
 /// Fetches and handles the events of a reactor. The reactor's task has a poller. The event loop has
 /// another, with which it gets a request sooner while it spins.
@@ -72,6 +77,7 @@ pub(crate) struct SocketPoller {
     scratch: Vec<u8>,
     /// The input that was read, and has yet to be passed to its callback.
     run: Vec<(InputCallback, Vec<u8>)>,
+    spawner: EagerSpawner,
 }
 
 /// The socket of a local client. One task at a time may read it, and one may write it.
@@ -136,13 +142,14 @@ impl SocketPoller {
             events: vec![EpollEvent::empty(); EVENTS_MAX],
             scratch: vec![0; SHORT_LINE_BYTES],
             run: Vec::new(),
+            spawner: EagerSpawner::new(),
         }
     }
 
     /// Handles the events that have occurred, and returns their number. It does not wait for any.
     /// Cancelling it loses input.
     pub(crate) async fn poll(&mut self) -> usize {
-        let Self { reactor, events, scratch, run } = self;
+        let Self { reactor, events, scratch, run, spawner } = self;
         let count = reactor.epoll.wait(events, EpollTimeout::ZERO);
         let count = count.expect("a poll that does not wait is not interrupted");
         for events in events[..count].chunks(READS_PER_RUN) {
@@ -154,10 +161,23 @@ impl SocketPoller {
                 // The callbacks share this task's budget. Once that is used up, the other tasks get
                 // their turn.
                 coop::consume_budget().await;
-                on_input(input);
+                on_input(input, spawner);
             }
         }
         count
+    }
+}
+
+impl EagerSpawner {
+    pub(super) fn new() -> Self {
+        Self(ReusableBoxFuture::new(async {}))
+    }
+
+    pub(super) fn spawn(&mut self, future: impl Future<Output = ()> + Send + 'static) {
+        self.0.set(future);
+        if self.0.poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            tokio::spawn(std::mem::replace(self, Self::new()).0);
+        }
     }
 }
 
@@ -194,7 +214,10 @@ impl ClientSocket {
 
     /// Makes the reactor read the socket once it is readable, which it must not be yet, and call
     /// `callback` with the bytes. If there are none, the callback must read the socket itself.
-    pub(super) fn on_input(&self, callback: impl FnOnce(Vec<u8>) + Send + 'static) {
+    pub(super) fn on_input(
+        &self,
+        callback: impl FnOnce(Vec<u8>, &mut EagerSpawner) + Send + 'static,
+    ) {
         let mut state = self.state();
         state.idle = Some(Box::new(callback));
         let was_readable = state.ready.intersects(READABLE);

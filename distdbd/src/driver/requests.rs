@@ -27,7 +27,7 @@ impl Driver {
         &mut self,
         now: Time,
         id: RequestId,
-        mut call: Call,
+        mut call: Box<Call>,
         effects: &mut Effects<Node>,
     ) {
         if let Some(outcome) = self

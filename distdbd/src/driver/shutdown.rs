@@ -366,7 +366,7 @@ async fn refuse_remaining_requests(
         match input {
             ClientInput::Opened { connection, client } => {
                 client.close_input();
-                clients.open(connection, client);
+                clients.open(connection, *client);
             }
             ClientInput::Request { id, call, taken } => {
                 if clients.expect(id, &call, taken) {

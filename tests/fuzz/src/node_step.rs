@@ -183,7 +183,8 @@ impl Life {
             let actor = Actor::new(1_000, "u", self.host.name());
             let user =
                 User { actor, names: vec!["u".to_owned()], is_privileged: id.connection > 1 };
-            self.inbox.push(Input::Request { id, call: Call { user: Some(user.into()), ..call } });
+            self.inbox
+                .push(Input::Request { id, call: Call { user: Some(user.into()), ..call }.into() });
         }
     }
 

@@ -263,7 +263,7 @@ impl BroadcastHarness {
         self.requests += 1;
         let id = RequestId { connection: 1, sequence: self.requests };
         let call = Call::new(request);
-        self.step(name, vec![Input::Request { id, call }], Verbosity::All)
+        self.step(name, vec![Input::Request { id, call: call.into() }], Verbosity::All)
     }
 
     pub(super) fn fill(&mut self, name: &str, keys: usize, bytes: usize) -> ScriptOutput {

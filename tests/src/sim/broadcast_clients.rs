@@ -63,7 +63,7 @@ impl World {
         let call = Call { id: Some(Id::Unsigned(sequence)), timeout, ..Call::new(request) };
         let id = RequestId { connection, sequence };
         self.statistics.operations += 1;
-        self.give(machine, Input::Request { id, call });
+        self.give(machine, Input::Request { id, call: call.into() });
         if self.dice.chance(0.02) {
             let sequence = self.recent(client);
             self.give(machine, Input::Abandoned(RequestId { connection, sequence }));

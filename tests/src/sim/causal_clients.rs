@@ -120,7 +120,7 @@ impl World {
             let prefix = (*prefix).to_owned();
             let request = Request::ModeSet(ModeSet::new(prefix, rule));
             let id = self.callers.connect();
-            self.give(at, Input::Request { id, call: Call::new(request) });
+            self.give(at, Input::Request { id, call: Call::new(request).into() });
         }
         self.event_queue.put(self.now + RULES_PERIOD, ScheduledEvent::Rules);
     }
@@ -200,7 +200,7 @@ impl World {
         let id = self.callers.connect();
         open.server = Some((machine.life, id));
         self.count_late(&open);
-        self.give(open.machine, Input::Request { id, call });
+        self.give(open.machine, Input::Request { id, call: call.into() });
         self.sessions.all[session].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
         self.plan_causal_turn(session, patience);

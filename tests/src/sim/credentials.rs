@@ -127,7 +127,7 @@ impl World {
         self.trust.requests += 1;
         let id = RequestId { connection: OPERATOR, sequence: self.trust.requests };
         let timeout = Some(self.profile.pace.election_timeout);
-        self.give(at, Input::Request { id, call: Call { timeout, ..Call::new(request) } });
+        self.give(at, Input::Request { id, call: Call { timeout, ..Call::new(request) }.into() });
         id
     }
 

@@ -89,7 +89,13 @@ impl Gateways {
     fn ask(&mut self, connection: u64, name: Option<u64>, request: Request) -> (RequestId, Input) {
         self.requests += 1;
         let id = RequestId { connection, sequence: self.requests };
-        (id, Input::Request { id, call: Call { id: name.map(Id::Unsigned), ..Call::new(request) } })
+        (
+            id,
+            Input::Request {
+                id,
+                call: Call { id: name.map(Id::Unsigned), ..Call::new(request) }.into(),
+            },
+        )
     }
 
     fn draw_progress(&mut self) -> Request {

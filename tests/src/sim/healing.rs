@@ -181,7 +181,7 @@ impl World {
             let id = RequestId { connection: INQUIRER, sequence };
             self.inquiries.insert(id, *machine);
             let call = Call::new(request.clone());
-            self.give(*machine, Input::Request { id, call });
+            self.give(*machine, Input::Request { id, call: call.into() });
         }
         if self.run(until, |world| world.inquiries.is_empty())? {
             return Ok(std::mem::take(&mut self.findings));

@@ -188,12 +188,12 @@ impl World {
                 // An attempt that the client has given up arrives at the same time.
                 attempts.on_error::<()>(self.now, lost(Applied::Unknown), self.callers.ids(caller));
                 let id = self.callers.connect();
-                self.give(other, Input::Request { id, call: call.clone() });
+                self.give(other, Input::Request { id, call: call.clone().into() });
             }
         }
         let id = self.callers.connect();
         open.server = Some(CallTarget { machine, life: self.machines[machine].life, id });
-        self.give(machine, Input::Request { id, call });
+        self.give(machine, Input::Request { id, call: call.into() });
         self.callers.all[caller].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
         self.plan_turn(caller, patience);

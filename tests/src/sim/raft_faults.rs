@@ -74,7 +74,7 @@ impl World {
         for request in requests {
             let id = self.callers.connect();
             let call = Call { timeout: Some(Duration::from_secs(2)), ..Call::new(request) };
-            self.give(at, Input::Request { id, call });
+            self.give(at, Input::Request { id, call: call.into() });
         }
     }
 
@@ -92,7 +92,7 @@ impl World {
         if self.machines[at].is_up() && self.machines[at].has_begun() {
             let id = self.callers.connect();
             let call = Call { timeout: Some(Duration::from_secs(2)), ..Call::new(request) };
-            self.give(at, Input::Request { id, call });
+            self.give(at, Input::Request { id, call: call.into() });
         }
     }
 

@@ -221,7 +221,7 @@ impl World {
         let id = self.callers.connect();
         if self.machines[machine].is_up() {
             self.inquiries.insert(id, machine);
-            self.give(machine, Input::Request { id, call: Call::new(request) });
+            self.give(machine, Input::Request { id, call: Call::new(request).into() });
         }
         id
     }

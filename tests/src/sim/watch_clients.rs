@@ -164,7 +164,7 @@ impl World {
         let life = machine.life;
         let id = self.callers.connect();
         self.followers.all[follower].server = Some(WatchTarget { machine: index, life, id });
-        self.give(index, Input::Request { id, call });
+        self.give(index, Input::Request { id, call: call.into() });
     }
 
     /// Tells whether an answer is for one that follows.

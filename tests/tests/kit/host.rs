@@ -71,7 +71,7 @@ impl Alone {
         let inputs = lines.into_iter().map(|line| {
             self.asked += 1;
             let id = RequestId { connection: self.asked, sequence: self.asked };
-            Input::Request { id, call: Call::parse(line.as_bytes()).expect("a request") }
+            Input::Request { id, call: Call::parse(line.as_bytes()).expect("a request").into() }
         });
         let inputs: Vec<_> = inputs.collect();
         self.take(inputs);

@@ -154,7 +154,7 @@ fn a_long_deletion_holds_up_nobody_and_takes_nothing_later() {
         requests += 1;
         let id = RequestId { connection: requests, sequence: 1 };
         let mut effects = Effects::default();
-        node.step(now, Input::Request { id, call: Call::new(request) }, &mut effects);
+        node.step(now, Input::Request { id, call: Call::new(request).into() }, &mut effects);
     };
     let name = |n: usize| Key::try_from(format!("k/{n:06}").as_str()).expect("a key");
     let put = |n: usize| Request::put(name(n), Value::default());
@@ -240,7 +240,7 @@ fn key(number: u8) -> Key {
 
 fn send(node: &mut TestNode, connection: u64, request: Request) {
     let id = RequestId { connection, sequence: 1 };
-    let input = Input::Request { id, call: Call::new(request) };
+    let input = Input::Request { id, call: Call::new(request).into() };
     node.step(Time::default(), input, &mut Effects::default());
 }
 

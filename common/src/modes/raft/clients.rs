@@ -88,7 +88,7 @@ impl ClientRequests {
     pub(super) fn on_request(
         &mut self,
         id: RequestId,
-        call: Call,
+        call: Box<Call>,
         form: FullOrPartialReply,
         out: &mut RaftResponder<'_>,
     ) -> bool {
@@ -101,7 +101,7 @@ impl ClientRequests {
     fn accept(
         &mut self,
         id: RequestId,
-        mut call: Call,
+        mut call: Box<Call>,
         form: FullOrPartialReply,
         out: &mut RaftResponder<'_>,
     ) -> Result<bool, Failure> {
@@ -120,7 +120,7 @@ impl ClientRequests {
         let feature = call.request.feature();
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
-            RequestDispatch::of(call, etcd_user.as_ref(), &replica.state().rules);
+            RequestDispatch::of(*call, etcd_user.as_ref(), &replica.state().rules);
         action.check_size()?;
         let session = match freshness {
             ReadFreshness::Stale => {
@@ -652,7 +652,7 @@ impl ClientRequests {
         }
     }
 
-    fn take(&mut self, id: RequestId) -> Option<Box<PendingRequest>> {
+    fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.requests.take(id)?;
         self.reads.forget(id, &pending);
         if let RequestDispatch::Await(token) = pending.action {

@@ -67,7 +67,7 @@ impl Cluster {
     fn call(&mut self, node: u64, call: Call) -> RequestId {
         self.requests += 1;
         let id = RequestId { connection: 1, sequence: self.requests };
-        self.step(node, Input::Request { id, call });
+        self.step(node, Input::Request { id, call: call.into() });
         id
     }
 

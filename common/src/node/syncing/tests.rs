@@ -49,7 +49,10 @@ impl ManualSyncNode {
     fn request(&mut self, connection: u64, line: &str) {
         self.requests += 1;
         let call = Call::parse(line.as_bytes()).expect("a request");
-        self.step(Input::Request { id: RequestId { connection, sequence: self.requests }, call });
+        self.step(Input::Request {
+            id: RequestId { connection, sequence: self.requests },
+            call: call.into(),
+        });
     }
 
     fn put(&mut self, connection: u64, key: &str, value: &str) {
@@ -311,7 +314,7 @@ fn a_backup_is_not_delegated_if_its_rule_is_gone() {
     let call = Call { user, ..Call::parse(br#"{"op":"backup"}"#).expect("a request") };
     let id = RequestId { connection: 2, sequence: 0 };
     let mut effects = Effects::default();
-    driver.node.step(driver.now, Input::Request { id, call }, &mut effects);
+    driver.node.step(driver.now, Input::Request { id, call: call.into() }, &mut effects);
     driver.sync_all();
     let is_denial = |(_, answer): &(u64, Answer)| {
         let Answer::Reply(_, Err(failure)) = answer else { return false };
@@ -334,7 +337,7 @@ fn a_change_that_was_made_is_not_reported_as_denied() {
     let user = Some(User { actor, names: vec!["7".to_owned()], is_privileged: false }.into());
     let seats = Call::parse(br#"{"op":"member_seats","seats":7}"#).expect("a request");
     let id = RequestId { connection: 2, sequence: 0 };
-    driver.step(Input::Request { id, call: Call { user, ..seats } });
+    driver.step(Input::Request { id, call: Call { user, ..seats }.into() });
     driver.sync_all();
     let is_done = |answer: &(u64, Answer)| matches!(answer, (2, Answer::Reply(_, Ok(_))));
     assert!(driver.answers.iter().any(is_done), "{:?}", driver.answers);

@@ -16,7 +16,7 @@ fn answers(node: &mut Node, sequence: u64, line: &str) -> Vec<u64> {
     let call = Call::parse(line.as_bytes()).expect(line);
     let id = RequestId { connection: 1, sequence };
     let now = Time(Duration::from_secs(sequence));
-    node.step(now, Input::Request { id, call }, &mut effects);
+    node.step(now, Input::Request { id, call: call.into() }, &mut effects);
     node.flush(now, &mut effects);
     let early = effects.take_early().answers;
     let late = effects.commit(&mut NullStorage).expect("nothing can fail").answers;

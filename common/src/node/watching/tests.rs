@@ -66,7 +66,7 @@ impl WatchTestNode {
         self.requests += 1;
         let call = Call::parse(line.as_bytes()).expect(line);
         let id = RequestId { connection: 1, sequence: self.requests };
-        self.step(Input::Request { id, call });
+        self.step(Input::Request { id, call: call.into() });
     }
 
     fn put(&mut self, key: &str) {

@@ -294,7 +294,7 @@ impl DurableHarness {
         if self.setup.mode == Mode::Causal {
             self.now = self.now + REQUEST_PAUSE;
         }
-        self.step(&name, Input::Request { id, call })
+        self.step(&name, Input::Request { id, call: call.into() })
     }
 
     /// One line for each running node.

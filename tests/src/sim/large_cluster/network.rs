@@ -180,7 +180,7 @@ impl LargeCluster {
     /// A member gets its only request. Nobody reads the answer.
     pub(super) fn request(&mut self, at: usize, request: Request) {
         let id = RequestId { connection: 1, sequence: 1 };
-        self.give(at, [Input::Request { id, call: Call::new(request) }]);
+        self.give(at, [Input::Request { id, call: Call::new(request).into() }]);
     }
 
     pub(super) fn pause(&mut self, at: usize) {

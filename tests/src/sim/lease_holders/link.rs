@@ -56,7 +56,7 @@ impl HolderConnection {
         }
         let id = world.callers.connect();
         self.open = Some((id, call.id.clone()));
-        world.give(machine, Input::Request { id, call });
+        world.give(machine, Input::Request { id, call: call.into() });
         Ok(())
     }
 

@@ -92,7 +92,7 @@ impl AckWaiters {
     fn take(&mut self, request: RequestId) -> Option<AckWaiter> {
         let waiter = self.all.take(request)?;
         self.by_write.remove(&(waiter.acks, waiter.dot, request));
-        Some(*waiter)
+        Some(waiter)
     }
 
     pub(in crate::modes::causal) fn forget(&mut self, request: RequestId) {

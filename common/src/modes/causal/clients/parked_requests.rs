@@ -62,7 +62,7 @@ impl ParkedRequests {
         if waiting.call.request.is_write() {
             self.wake(request.connection);
         }
-        Some(*waiting)
+        Some(waiting)
     }
 
     /// Lets the next waiting write request of `connection` run, after the one before it has ended.
@@ -70,7 +70,7 @@ impl ParkedRequests {
     pub(super) fn wake(&mut self, connection: u64) {
         let mut all = self.all.of(connection);
         let next = all.find(|(_, waiting)| waiting.call.request.is_write());
-        let next = next.filter(|(_, waiting)| waiting.missing_write.is_none()).map(|(id, _)| *id);
+        let next = next.filter(|(_, waiting)| waiting.missing_write.is_none()).map(|(id, _)| id);
         drop(all);
         self.runnable.extend(next);
     }

@@ -73,7 +73,7 @@ fn the_start_does_not_make_an_unsynced_write_durable() {
     let mut effects = Effects::default();
     let id = RequestId { connection: 1, sequence: 1 };
     let call = Call::new(requests::put("k", "w", Acks::default(), None));
-    node.step(now, Input::Request { id, call }, &mut effects);
+    node.step(now, Input::Request { id, call: call.into() }, &mut effects);
     node.step(now, Input::Start, &mut effects);
     assert_eq!(node.clock.get(NodeId(1)), 2);
     assert_eq!(node.durable.clock.get(NodeId(1)), 1);

@@ -18,7 +18,7 @@ impl CausalTestCluster {
     pub(super) fn call(&mut self, node: u64, call: Call) -> RequestId {
         self.requests += 1;
         let id = RequestId { connection: self.requests, sequence: 1 };
-        self.step(node, Input::Request { id, call });
+        self.step(node, Input::Request { id, call: call.into() });
         id
     }
 

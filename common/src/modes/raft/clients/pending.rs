@@ -168,7 +168,7 @@ impl PendingRequests {
     }
 
     /// Removes a request that was answered or abandoned.
-    pub(super) fn take(&mut self, id: RequestId) -> Option<Box<PendingRequest>> {
+    pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.all.take(id)?;
         // A connection's writes are sent in order, so removing one may unblock the next.
         self.needs_routing |= matches!(pending.action, RequestDispatch::Write { .. });

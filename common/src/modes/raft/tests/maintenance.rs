@@ -278,8 +278,10 @@ fn peak_of(mut cluster: Cluster, line: &str, batches: u64) -> usize {
     let mut peak = 0;
     for _ in &all {
         let batch = batches.next().unwrap_or_default().iter();
-        cluster
-            .step_all(1, batch.map(|id| Input::Request { id: *id, call: call.clone() }).collect());
+        cluster.step_all(
+            1,
+            batch.map(|id| Input::Request { id: *id, call: call.clone().into() }).collect(),
+        );
         peak = peak.max(cluster.node(1).state().history.len());
     }
     assert!(all.iter().all(|id| has_succeeded(&cluster, *id)));
@@ -301,8 +303,10 @@ fn touches_that_wait_hold_up_no_other_client() {
     cluster.put(1, &"v".repeat(1 << 20), None);
     let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
     let id = |connection, sequence| RequestId { connection, sequence };
-    let input =
-        |id, line: &str| Input::Request { id, call: Call::parse(line.as_bytes()).expect(line) };
+    let input = |id, line: &str| Input::Request {
+        id,
+        call: Call::parse(line.as_bytes()).expect(line).into(),
+    };
     let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
     cluster
         .step_all(1, (0..20).map(|sequence| input(id(2, sequence), touch)).chain([put]).collect());
@@ -321,7 +325,7 @@ fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
             let actor = Actor::new(uid, "app", &name(node));
             let user = Some(User { actor, names: Vec::new(), is_privileged: true }.into());
             let call = Call { user, ..Call::parse(line.as_bytes()).expect(line) };
-            Input::Request { id: id(uid, sequence), call }
+            Input::Request { id: id(uid, sequence), call: call.into() }
         };
         let flood = (0..20).map(|sequence| input(2, sequence, touch));
         cluster.step_all(node, flood.chain([input(3, 0, other)]).collect());

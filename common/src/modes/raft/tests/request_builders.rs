@@ -23,7 +23,7 @@ impl Cluster {
         self.requests += 1;
         let id = RequestId { connection: self.requests, sequence: 1 };
         let call = Call { timeout, ..Call::new(request) };
-        self.step(node, Input::Request { id, call });
+        self.step(node, Input::Request { id, call: call.into() });
         id
     }
 

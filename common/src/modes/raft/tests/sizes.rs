@@ -55,7 +55,7 @@ fn a_long_batch_has_several_records() {
     let long = value(b'v', VALUE_BYTES_MAX);
     let put = |sequence| {
         let id = RequestId { connection: 1, sequence };
-        Input::Request { id, call: Call::new(Request::put(key(), long.clone())) }
+        Input::Request { id, call: Call::new(Request::put(key(), long.clone())).into() }
     };
     cluster.step_all(1, (1..=20).map(put).collect());
     let length = |record: &Record| postcard::to_stdvec(record).expect("sized").len();
@@ -73,7 +73,7 @@ fn a_leader_that_was_cut_off_with_a_full_log_takes_writes_again() {
     let long = value(b'v', VALUE_BYTES_MAX);
     let put = |sequence| {
         let id = RequestId { connection: 9, sequence };
-        Input::Request { id, call: Call::new(Request::put(key(), long.clone())) }
+        Input::Request { id, call: Call::new(Request::put(key(), long.clone())).into() }
     };
     cluster.step_all(1, (1..=70).map(put).collect());
     let last = RequestId { connection: 9, sequence: 70 };

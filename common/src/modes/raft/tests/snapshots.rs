@@ -38,7 +38,7 @@ fn the_puts_of_an_open_batch_are_answered_after_a_snapshot() {
     let mut cluster = Cluster::led(3);
     let ids = |sequence| [1, 2].map(|connection| RequestId { connection, sequence });
     let call = Call::new(Request::put(key(), Value::try_from(vec![b'v']).expect("short")));
-    let puts = |sequence| ids(sequence).map(|id| Input::Request { id, call: call.clone() });
+    let puts = |sequence| ids(sequence).map(|id| Input::Request { id, call: call.clone().into() });
     let entries = cluster.log(1).len();
     cluster.step_all(1, puts(1).into());
     assert_eq!(cluster.log(1).len(), entries + 1, "two puts share an entry");

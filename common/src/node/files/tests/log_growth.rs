@@ -121,7 +121,7 @@ impl IsolatedDaemon {
     fn submit(&mut self, request: Request) {
         self.requests += 1;
         let id = RequestId { connection: 1, sequence: self.requests };
-        self.step(Input::Request { id, call: Call::new(request) });
+        self.step(Input::Request { id, call: Call::new(request).into() });
     }
 
     /// The numbers of keys in raft mode and in causal mode after a restart.

@@ -116,7 +116,7 @@ impl DurableHarness {
 
     fn administer(&mut self, name: &str, request: Request) -> Outcome {
         let id = self.clients.connect();
-        self.step(name, Input::Request { id, call: Call::new(request) })?;
+        self.step(name, Input::Request { id, call: Call::new(request).into() })?;
         self.settle()
     }
 
