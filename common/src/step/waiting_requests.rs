@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 
 use distdb_protocol::time::Time;
-use rustc_hash::FxHashMap;
 
 use crate::step::RequestId;
 use crate::step::by_sequence::BySequence;
@@ -19,15 +18,15 @@ const ALWAYS_WAITING: usize = 4;
 /// Invariants: each connection in `all` has a request, and `count` is the number of all requests.
 #[derive(Debug)]
 pub(crate) struct WaitingRequests<W> {
-    /// No result depends on the order of this map, so the core stays deterministic.
-    all: FxHashMap<u64, BySequence<(W, Option<Time>)>>,
+    #[expect(clippy::disallowed_types, reason = "only `take_all` iterates over it, and sorts")]
+    all: rustc_hash::FxHashMap<u64, BySequence<(W, Option<Time>)>>,
     count: usize,
     deadlines: BTreeSet<(Time, RequestId)>,
 }
 
 impl<W> Default for WaitingRequests<W> {
     fn default() -> Self {
-        Self { all: FxHashMap::default(), count: 0, deadlines: BTreeSet::new() }
+        Self { all: Default::default(), count: 0, deadlines: BTreeSet::new() }
     }
 }
 
@@ -41,14 +40,14 @@ impl<W> WaitingRequests<W> {
 
     pub(crate) fn add(&mut self, request: RequestId, wait: W, deadline: Option<Time>) {
         let requests = self.all.entry(request.connection).or_default();
-        let before = requests.insert(request.sequence, (wait, deadline));
+        let before = requests.insert(request.sequence, Box::new((wait, deadline)));
         self.count += usize::from(before.is_none());
         self.reorder(request, before.and_then(|entry| entry.1), deadline);
     }
 
     pub(crate) fn take(&mut self, request: RequestId) -> Option<W> {
         let Entry::Occupied(mut requests) = self.all.entry(request.connection) else { return None };
-        let (wait, deadline) = requests.get_mut().remove(request.sequence)?;
+        let (wait, deadline) = *requests.get_mut().remove(request.sequence)?;
         if requests.get().is_empty() {
             requests.remove();
         }
@@ -135,7 +134,7 @@ impl<W> WaitingRequests<W> {
         all.sort_unstable_by_key(|(connection, _)| *connection);
         all.into_iter().flat_map(|(connection, requests)| {
             let id = move |sequence| RequestId { connection, sequence };
-            requests.into_iter().map(move |(sequence, entry)| (id(sequence), entry.0))
+            requests.into_all().map(move |(sequence, entry)| (id(sequence), entry.0))
         })
     }
 }

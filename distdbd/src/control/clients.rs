@@ -73,7 +73,8 @@ pub(crate) struct ClientConnection {
     waiting: BySequence<UnansweredRequest>,
     /// The answered requests whose last lines are still in `lines`. They keep their permits until
     /// those lines are sent. See [`Self::retire`] for the exception.
-    answered: Vec<UnansweredRequest>,
+    #[expect(clippy::vec_box, reason = "the boxes come from `waiting`")]
+    answered: Vec<Box<UnansweredRequest>>,
     /// The number of watches among the waiting requests.
     watches: usize,
     /// Whether the client's latest request was a watch or a wait. If so, the end of that request
@@ -212,7 +213,7 @@ impl ConnectedClients {
             resume: 0,
             taken,
         };
-        client.waiting.insert(request.sequence, waiting);
+        client.waiting.insert(request.sequence, Box::new(waiting));
         client.is_listening = stopwatch.is_none();
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
@@ -552,6 +553,7 @@ impl ClientConnection {
         // the allocator hands out memory that was just freed.
         if self.waiting.is_empty() {
             self.lines = VecDeque::new();
+            self.waiting = BySequence::default();
         }
         for answered in std::mem::take(&mut self.answered) {
             self.flow.request_bytes.give_back(answered.taken.bytes);
