@@ -49,6 +49,40 @@ serves_version() {
     release_returns_only_at_its_version
 }
 
+# The clients of `bench` still write: they bring back a key of theirs.
+crowd_goes_on() {
+    ctl --node node1 del bench/000001 >/dev/null || [ $? = 1 ]
+    wait_for node1 key bench/000001
+}
+
+# After finalizing, the puts that are checked share their log entries with those of the crowd.
+@test "three nodes roll forward and finalize under 1,000 writers, and lose no write" {
+    FLAGS=()
+    bin=$released start_cluster 3
+    start_writers raft plain
+    background ctl --node node1,node2,node3 bench --clients 1000 --keys 100 --duration 1h
+    crowd=$helper
+    crowd_goes_on
+    # A client moves on when its node stops. In this order, both versions serve a part of the crowd.
+    roll "$today" node1 node3
+    for leader in node2 node1; do
+        ctl --node node1 member transfer $leader
+        crowd_goes_on
+    done
+    roll "$today" node2
+    expect 0 ctl --node node2 upgrade finalize
+    serves_version "$NEWEST"
+    for node in node1 node2 node3; do
+        roll "$today" $node
+        crowd_goes_on
+    done
+    kill -- "-$crowd"
+    stop_writers
+    sort -n confirmed-raft-* | cmp - <(seq "$(ctl --node node1 get count)")
+    no_key_is_lost plain
+    eventually have_one_state node1 node2 node3
+}
+
 @test "three nodes in broadcast mode roll forward, back and forward under load, finalize, and lose no write" {
     mode=broadcast
     read_released_version
