@@ -97,12 +97,15 @@ mod tests {
             for (sequence, value) in steps {
                 prop_assert_eq!(requests.is_empty(), map.is_empty());
                 prop_assert_eq!(requests.get(sequence), map.get(&sequence).map(Box::as_ref));
-                prop_assert_eq!(requests.get_mut(sequence), map.get_mut(&sequence).map(Box::as_mut));
+                let open = map.get_mut(&sequence).map(Box::as_mut);
+                prop_assert_eq!(requests.get_mut(sequence), open);
                 let all = map.iter().map(|(sequence, value)| (*sequence, &**value));
                 prop_assert!(requests.iter().eq(all.clone()));
                 prop_assert!(requests.before(sequence).eq(all.filter(|(at, _)| *at < sequence)));
                 let (actual, expected) = match value {
-                    Some(value) => (requests.insert(sequence, value.clone()), map.insert(sequence, value)),
+                    Some(new) => {
+                        (requests.insert(sequence, new.clone()), map.insert(sequence, new))
+                    }
                     None => (requests.remove(sequence), map.remove(&sequence)),
                 };
                 prop_assert_eq!(actual, expected);

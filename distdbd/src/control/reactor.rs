@@ -173,8 +173,8 @@ impl EagerSpawner {
         Self(ReusableBoxFuture::new(async {}))
     }
 
-    /// A finished `future` is dropped only at the next call, so it must hold nothing by then. That is
-    /// true of an `async fn`.
+    /// A finished `future` is dropped only at the next call, so it must hold nothing by then. That
+    /// is true of an `async fn`.
     pub(super) fn spawn(&mut self, future: impl Future<Output = ()> + Send + 'static) {
         self.0.set(future);
         if self.0.poll(&mut Context::from_waker(Waker::noop())).is_pending() {
