@@ -85,6 +85,7 @@ switch_to() {
             case $who:$path in
                 *:auth/authenticate) ;;
                 ann:lease/grant | ann:cluster/member/list | ann:maintenance/status) as ann works "$path" '{}' ;;
+                nobody:auth/status | ann:auth/status) as "$who" answers_with '*"enabled":true*' post "$path" '{}' ;;
                 *:watch)
                     as "$who" follow "$who.events" watch "{\"create_request\":$body}"
                     eventually grep -q "\"canceled\":true.*etcdserver: $error" "$who.events"

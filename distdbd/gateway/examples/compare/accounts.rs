@@ -43,6 +43,10 @@ impl RootUserClients {
         if has_reversed_range(&json_of(request)) && method.starts_with("KV/") {
             return true;
         }
+        // Before 3.7, etcd shows the status of authentication only to root.
+        if method == "Auth/AuthStatus" {
+            return true;
+        }
         if method != "KV/Txn" {
             return self.is_lax && (method.starts_with("Lease/") || method == "KV/Compact");
         }

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use distdb_protocol::ops::etcd_auth::{
     AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion, AuthRefusal, Binary, EtcdAccess,
-    EtcdLogin, EtcdPermission,
+    EtcdLogin, EtcdPermission, EtcdUser,
 };
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::request::Request;
@@ -95,11 +95,15 @@ pub(crate) async fn disable(context: CallContext, _: AuthRequest) -> AuthChangeR
     change(context, AuthChange::Disable).await
 }
 
+/// Reports whether authentication is enabled. As in etcd, a client needs no login for this, but a
+/// token that it does send must be valid.
 pub(crate) async fn status(
     context: CallContext,
     _: AuthRequest,
 ) -> Result<AuthStatusResponse, Status> {
-    let AuthFacts { enabled, auth_revision, .. } = query(&context, AuthQuestion::Status).await?;
+    let is_anonymous = context.caller.user() == Some(EtcdUser::default());
+    let context = if is_anonymous { context.as_gateway() } else { context };
+    let AuthFacts { enabled, auth_revision, .. } = query(&context, AuthQuestion::Identity).await?;
     Ok(AuthStatusResponse { header: context.node.latest_header(), enabled, auth_revision })
 }
 

@@ -68,7 +68,7 @@ methods! {
         unary auth::login::authenticate => Open,
     "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] unary auth::enable,
     "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] unary auth::disable,
-    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] unary auth::status,
+    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] unary auth::status => Checked,
     "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] unary auth::add_user,
     "/etcdserverpb.Auth/UserGet" ["auth/user/get"] unary auth::user => Checked,
     "/etcdserverpb.Auth/UserList" ["auth/user/list"] unary auth::users,
