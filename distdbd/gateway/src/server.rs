@@ -4,6 +4,7 @@
 //! requests, such as health checks.
 
 mod call;
+mod header_timeout;
 mod http2_repair;
 mod identity;
 mod methods;
@@ -38,6 +39,7 @@ use crate::log_throttle::ThrottledWarning;
 use crate::metrics;
 use crate::node::NodeHandle;
 use crate::node::caller::ClientIdentity;
+use crate::server::header_timeout::HeaderTimeoutStream;
 use crate::server::http2_repair::Http2RepairStream;
 use crate::server::identity::VerifiedTokenCache;
 use crate::server::transport::ClientTransport;
@@ -77,6 +79,9 @@ const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// that don't read their responses are disconnected.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a client may take to send the headers of one request, as in etcd.
+const HEADER_TIME_MAX: Duration = Duration::from_mins(5);
 
 /// After the gateway has closed its port, an idle HTTP/1 connection stays open this long for one
 /// last request. HTTP/1 has no GOAWAY, so closing at once could cut off a request that is already
@@ -252,10 +257,8 @@ impl ClientConnection {
             Err(error) => return report_handshake(client, &error),
         };
         let service = service_fn(|request| self.respond(request));
-        let io = TokioIo::new(tokio::io::join(
-            Http2RepairStream::new(transport.clone()),
-            transport.clone(),
-        ));
+        let input = HeaderTimeoutStream::new(transport.clone(), HEADER_TIME_MAX);
+        let io = TokioIo::new(tokio::io::join(Http2RepairStream::new(input), transport.clone()));
         let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
             biased;

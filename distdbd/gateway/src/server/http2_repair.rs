@@ -19,12 +19,12 @@ use h2::frame::{Frame, Headers};
 use http::uri::Authority;
 use tokio::io::{AsyncRead, Join, ReadBuf};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The size of an HTTP/2 frame header: length, type, flags and stream id (RFC 9113 §4.1).
-const HEAD_BYTES: usize = 9;
-const TYPE_HEADERS: u8 = 1;
-const FLAG_END_HEADERS: u8 = 4;
+pub(super) const HEAD_BYTES: usize = 9;
+pub(super) const TYPE_HEADERS: u8 = 1;
+pub(super) const FLAG_END_HEADERS: u8 = 4;
 
 /// The size limit for one request's HTTP/2 headers, while the gateway checks them for an invalid
 /// `:authority` and removes it. It applies both before and after decompression. It is four times
