@@ -244,7 +244,7 @@ long_put() {
     keys() { jq -j '.. | objects | select(.value | length == 1200000) | .key | @base64d'; }
     range='"key":"YQ==","range_end":"eg=="'
     for row in KEY:ASCEND:0:abcdef KEY:DESCEND:0:fedcba MOD:ASCEND:0:cfaebd MOD:DESCEND:5:dbeaf \
-        VERSION:DESCEND:0:abcdef; do
+        VERSION:DESCEND:0:abcdef MOD:NONE:4:caeb MOD:NONE:5:cfaeb; do
         IFS=: read -r by order limit expected <<<"$row"
         asked="{$range,\"sort_target\":\"$by\",\"sort_order\":\"$order\",\"limit\":$limit}"
         [ "$(post kv/range "$asked" | keys)" = "$expected" ]

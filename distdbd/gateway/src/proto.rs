@@ -162,6 +162,7 @@ mod health;
 mod json;
 mod kv;
 mod lease;
+mod pair_list;
 mod watch;
 
 pub use auth::*;
@@ -171,6 +172,7 @@ pub use health::*;
 pub use json::Json;
 pub use kv::*;
 pub use lease::*;
+pub use pair_list::KeyValueList;
 pub use prost::Message;
 pub use watch::*;
 

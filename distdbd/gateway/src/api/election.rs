@@ -90,7 +90,7 @@ async fn leader_at(
     if revision > 0 {
         found.header = context.node.header(revision.cast_unsigned());
     }
-    Ok(LeaderResponse { header: found.header, kv: found.kvs.pop() })
+    Ok(LeaderResponse { header: found.header, kv: found.kvs.iter().next() })
 }
 
 fn claim_of(leader: Option<LeaderKey>) -> Result<LockClaim, Status> {

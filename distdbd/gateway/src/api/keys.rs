@@ -58,7 +58,11 @@ fn value(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Bytes {
     join(text, base64).ok().flatten().map(Bytes::from).unwrap_or_default()
 }
 
-pub(super) fn pair(item: Item) -> KeyValue {
+pub(super) fn pairs(items: impl IntoIterator<Item = Item>) -> Vec<KeyValue> {
+    items.into_iter().map(pair).collect()
+}
+
+fn pair(item: Item) -> KeyValue {
     KeyValue {
         key: key_bytes(&item.key),
         create_revision: item.create_revision.cast_signed(),

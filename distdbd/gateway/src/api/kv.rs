@@ -11,7 +11,7 @@ use distdb_protocol::ops::transaction::{Assign, Step, StepDone, Transacted, Tran
 use distdb_protocol::value::Value;
 
 use crate::api::paged_scan::PagedRangeReader;
-use crate::api::range;
+use crate::api::range::{self, scan_of};
 use crate::api::validation::{TxnOperation, check_size};
 use crate::api::{keys, lease};
 use crate::node::{CallContext, LAG_MAX, batching};
@@ -19,7 +19,8 @@ use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
 use crate::proto::{
-    KeyValue, LeaseTimeToLiveRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    KeyValue, KeyValueList, LeaseTimeToLiveRequest, PutRequest, PutResponse, RangeRequest,
+    RangeResponse,
 };
 use crate::status::Status;
 
@@ -46,27 +47,21 @@ pub(crate) async fn range(
             Box::pin(context.until_deadline(reader.queue(expected))).await?;
             continue;
         }
-        match reader.complete(page, || scan_of(&request)).await {
+        match range::response_of(&mut reader, &request, page).await {
             Err(status) if status == Status::COMPACTED && restarts > 0 => restarts -= 1,
-            found => {
-                let header = context.node.header(revision);
-                return Ok(RangeResponse { header, ..range::response_of(&request, found?) });
-            }
+            found => return Ok(RangeResponse { header: context.node.header(revision), ..found? }),
         }
     }
-}
-
-fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
-    let mut scan = range::scan_of(request)?;
-    scan.read = request.serializable.then_some(Read::Stale);
-    Ok(scan)
 }
 
 /// Reads the first page of a range, and returns it with the store's revision at that time.
 ///
 /// The rare paths use `Box::pin` to keep this function's future small, because that future is
 /// copied several times for each request.
-async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Page, u64), Status> {
+pub(super) async fn first_page(
+    context: &CallContext,
+    request: &RangeRequest,
+) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
     if request.serializable {
         return Ok(Box::pin(read_locally(context, scan)).await?);
@@ -167,7 +162,7 @@ async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutRespo
     let prev_kv = match done.results.pop() {
         Some(StepDone::Put { previous: page @ Some(_) }) => {
             let mut reader = PagedRangeReader::new(&context);
-            previous(&mut reader, page, &request.key, b"").await.map_err(after_write)?.pop()
+            previous_pair(&mut reader, page, &request.key).await.map_err(after_write)?
         }
         _ => None,
     };
@@ -225,9 +220,18 @@ pub(super) async fn previous(
     page: Option<Page>,
     key: &[u8],
     range_end: &[u8],
-) -> Result<Vec<KeyValue>, Status> {
-    let Some(page) = page else { return Ok(Vec::new()) };
-    Ok(reader.complete(page, || keys::span(key, range_end).map(Scan::new)).await?.kvs)
+) -> Result<KeyValueList<3>, Status> {
+    let Some(page) = page else { return Ok(KeyValueList::default()) };
+    Ok(reader.complete(page, || keys::span(key, range_end).map(Scan::new)).await?.0)
+}
+
+/// Like [`previous`], for the one pair that a put of `key` has replaced.
+pub(super) async fn previous_pair(
+    reader: &mut PagedRangeReader<'_>,
+    page: Option<Page>,
+    key: &[u8],
+) -> Result<Option<KeyValue>, Status> {
+    Ok(previous(reader, page, key, b"").await?.iter().next())
 }
 
 /// Logs that a write was applied, but that the rest of its response can't be read from the daemon.

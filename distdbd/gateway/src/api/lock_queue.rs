@@ -57,8 +57,10 @@ impl LockClaim {
         let get = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
         let get = RequestOp { request_range: Some(get.into()), ..RequestOp::default() };
         let done = claim.guarded(context, claim.put(value.clone()), Some(get)).await?;
-        let found = done.responses.first().and_then(|op| op.response_range.as_ref()?.kvs.first());
-        claim.revision = found.map_or(revision_of(&done.header), |pair| pair.create_revision);
+        let range = done.responses.first().and_then(|op| op.response_range.as_ref());
+        let found = range.and_then(|range| range.kvs.iter().next());
+        claim.revision =
+            found.as_ref().map_or(revision_of(&done.header), |pair| pair.create_revision);
         claim.is_new = found.is_none();
         if found.is_some_and(|pair| pair.value != value) {
             claim.publish(context, value).await?;
@@ -89,7 +91,7 @@ impl LockClaim {
             };
             let RangeResponse { header, kvs, .. } = kv::range(context.clone(), last).await?;
             let is_own =
-                |pair: &KeyValue| pair.key == self.key && pair.create_revision == self.revision;
+                |pair: KeyValue| pair.key == self.key && pair.create_revision == self.revision;
             let Some(before) = kvs.iter().find(|pair| pair.create_revision < self.revision) else {
                 waiting.0 = None;
                 return Ok(header.filter(|_| kvs.iter().any(is_own)));

@@ -6,13 +6,12 @@
 #[cfg(test)]
 mod tests;
 
-use distdb_protocol::ops::reply::Item;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, Scan};
 
-use crate::api::keys;
+use crate::api::keys::pairs;
 use crate::node::CallContext;
-use crate::proto::{KeyValue, Message, RangeResponse};
+use crate::proto::{KeyValue, KeyValueList, Message};
 use crate::status::{Code, Status};
 use crate::wire::read_budget::{ReadMemoryBudget, ReadMemoryReservation};
 
@@ -44,19 +43,23 @@ impl RangePageSource for CallContext {
 pub(super) struct PagedRangeReader<'a, S = CallContext> {
     source: &'a S,
     reservation: ReadMemoryReservation<'a>,
-    /// The total size of this call's earlier results that needed several pages.
-    held: RangeResponseSize,
+    /// The total bytes of this call's results that have needed several pages.
+    held_bytes: usize,
 }
 
 impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
     pub(super) fn new(source: &'a S) -> Self {
-        Self { source, reservation: source.budget().open(), held: RangeResponseSize::default() }
+        Self { source, reservation: source.budget().open(), held_bytes: 0 }
+    }
+
+    pub(super) fn source(&self) -> &'a S {
+        self.source
     }
 
     /// Tries to reserve the memory that `scan` will need, estimated from its first page. Returns
     /// `None` on success, or else the number of bytes to wait for with [`Self::queue`].
     pub(super) fn must_queue(&mut self, scan: &Scan, page: &Page) -> Option<usize> {
-        let expected = sample(page).scaled_to(wanted(scan, page)).memory();
+        let expected = sample(page).scaled_to(wanted(scan, page));
         (!self.reservation.try_reserve(expected)).then_some(expected)
     }
 
@@ -65,53 +68,47 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
         self.reservation.admit(0, expected).await;
     }
 
-    /// Returns the complete result of a scan, given its first page. `scan` is called only if that
-    /// page was cut short, so that more pages must be fetched.
-    pub(super) async fn complete(
+    /// Returns all pairs of a scan, given its first page, and whether the scan's limit has left
+    /// some out. `scan` is called only if that page was cut short, so that more pages must be
+    /// fetched.
+    pub(super) async fn complete<const TAG: u32>(
         &mut self,
         page: Page,
         scan: impl FnOnce() -> Result<Scan, Status>,
-    ) -> Result<RangeResponse, Status> {
-        let count = page.count.unwrap_or(0).cast_signed();
-        let (kvs, more) = if page.cut {
-            Box::pin(self.read_remaining_pages(scan()?, page)).await?
-        } else {
-            (pairs(page.items), page.more)
-        };
-        Ok(RangeResponse { header: None, kvs, more, count })
+    ) -> Result<(KeyValueList<TAG>, bool), Status> {
+        if page.cut {
+            return Box::pin(self.read_remaining_pages(scan()?, page)).await;
+        }
+        Ok((pairs(page.items)[..].into(), page.more))
     }
 
-    /// Fetches the pages after `page`. Returns the pairs of all pages, and whether the scan's limit
-    /// has left some out.
-    async fn read_remaining_pages(
+    async fn read_remaining_pages<const TAG: u32>(
         &mut self,
         mut scan: Scan,
         mut page: Page,
-    ) -> Result<(Vec<KeyValue>, bool), Status> {
+    ) -> Result<(KeyValueList<TAG>, bool), Status> {
         // The first page can be empty, if earlier steps of a transaction have filled the daemon's
         // answer.
         if let Some(rest) = scan.rest(&page).filter(|_| page.items.is_empty()) {
             page = self.source.page(rest.clone()).await?;
             scan = rest;
         }
-        let wanted = wanted(&scan, &page);
-        let mut held = self.held;
-        let mut kvs = Vec::new();
+        let mut left = wanted(&scan, &page);
+        let mut kvs = KeyValueList::default();
         let mut is_measured = false;
         loop {
             let rest = scan.rest(&page);
-            let before = kvs.len();
-            kvs.extend(page.items.into_iter().map(keys::pair));
-            let size = RangeResponseSize::of(&kvs[before..]);
-            held = held.plus(size);
-            let Some(rest) = rest else {
-                self.held = held;
-                return Ok((kvs, page.more));
+            let size = RangeResponseSize {
+                pairs: page.items.len(),
+                bytes: kvs.append(&pairs(page.items)),
             };
-            let expected = held.plus(size.scaled_to(wanted.saturating_sub(kvs.len())));
-            self.reservation.admit(held.memory(), expected.memory()).await;
-            if expected.bytes > ANSWER_BYTES_MAX && !is_measured {
-                self.measure(rest.clone(), held.bytes).await?;
+            self.held_bytes += size.bytes;
+            left = left.saturating_sub(size.pairs);
+            let Some(rest) = rest else { return Ok((kvs, page.more)) };
+            let expected = self.held_bytes.saturating_add(size.scaled_to(left));
+            self.reservation.admit(self.held_bytes, expected).await;
+            if expected > ANSWER_BYTES_MAX && !is_measured {
+                self.measure(rest.clone(), self.held_bytes).await?;
                 is_measured = true;
             }
             page = self.source.page(rest.clone()).await?;
@@ -133,7 +130,7 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
 }
 
 /// The most pairs that a scan can return. Its filters may leave fewer.
-fn wanted(scan: &Scan, first: &Page) -> usize {
+pub(super) fn wanted(scan: &Scan, first: &Page) -> usize {
     count_of(first).min(limit_of(scan))
 }
 
@@ -150,17 +147,13 @@ fn sample(page: &Page) -> RangeResponseSize {
     RangeResponseSize::of(&pairs(page.items.iter().step_by(page.items.len() / 32 + 1).cloned()))
 }
 
-fn pairs(items: impl IntoIterator<Item = Item>) -> Vec<KeyValue> {
-    items.into_iter().map(keys::pair).collect()
-}
-
 fn too_long() -> Status {
     let message = "the answer would exceed 1 GiB; read the range in pages, with a limit";
     Status::own(Code::ResourceExhausted, message)
 }
 
 /// A number of key-value pairs, and their total length in protobuf.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 struct RangeResponseSize {
     pairs: usize,
     bytes: usize,
@@ -171,16 +164,8 @@ impl RangeResponseSize {
         Self { pairs: pairs.len(), bytes: pairs.iter().map(Message::encoded_len).sum() }
     }
 
-    fn plus(self, other: Self) -> Self {
-        Self { pairs: self.pairs + other.pairs, bytes: self.bytes.saturating_add(other.bytes) }
-    }
-
-    /// Estimates the size of `pairs` pairs that have the same average length as these.
-    fn scaled_to(self, pairs: usize) -> Self {
-        Self { pairs, bytes: self.bytes.div_ceil(self.pairs.max(1)).saturating_mul(pairs) }
-    }
-
-    fn memory(self) -> usize {
-        self.bytes.saturating_add(self.pairs.saturating_mul(size_of::<KeyValue>()))
+    /// Estimates the bytes of `pairs` pairs that have the same average length as these.
+    fn scaled_to(self, pairs: usize) -> usize {
+        self.bytes.div_ceil(self.pairs.max(1)).saturating_mul(pairs)
     }
 }

@@ -1,14 +1,25 @@
 //! Converts an etcd range request to a scan of the daemon, and the scan's result to etcd's
 //! response.
 
-use distdb_protocol::ops::scan::{Scan, Sort};
+use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::scan::{Page, Scan, Sort};
 
 use crate::api::keys;
+use crate::api::paged_scan::{PagedRangeReader, RangePageSource};
+use crate::node::CallContext;
 use crate::proto::{RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::status::Status;
 
-/// Converts a range request, which must already be validated, to a scan.
+/// Converts a range request, which must already be validated, to a scan that is not part of a
+/// transaction.
 pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
+    let mut scan = step_of(request)?;
+    scan.read = request.serializable.then_some(Read::Stale);
+    Ok(scan)
+}
+
+/// Converts a range request, which must already be validated, to a scan for a transaction.
+pub(super) fn step_of(request: &RangeRequest) -> Result<Scan, Status> {
     let positive = |number: i64| u64::try_from(number).unwrap_or(0);
     let mut scan = Scan::new(keys::span(&request.key, &request.range_end)?);
     scan.limit = positive(request.limit);
@@ -37,34 +48,89 @@ pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
     Ok(scan)
 }
 
-/// Whether the gateway must sort the result after the scan, to match a quirk of etcd. Given a sort
-/// target but no order and no filter, etcd reads the first `limit + 1` keys, and sorts only those.
-fn sorts_afterwards(request: &RangeRequest) -> bool {
+/// Whether a range request selects keys by their create or mod revisions.
+pub(super) fn has_filters(request: &RangeRequest) -> bool {
     let by_creation = [request.min_create_revision, request.max_create_revision];
+    [by_creation, [request.min_mod_revision, request.max_mod_revision]] != [[0; 2]; 2]
+}
+
+/// Whether the result must be sorted after the scan, to match a quirk of etcd. Given a sort target
+/// but no order and no filter, etcd reads the first `limit + 1` keys, and sorts only those.
+fn sorts_afterwards(request: &RangeRequest) -> bool {
     request.limit > 0
         && request.sort_order == SortOrder::NONE
         && request.sort_target != SortTarget::KEY
-        && [by_creation, [request.min_mod_revision, request.max_mod_revision]] == [[0; 2]; 2]
+        && !has_filters(request)
 }
 
-/// Finishes the response to a range request, except for its header. `found` must hold all pages of
-/// the scan that [`scan_of`] has built for `request`.
-pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> RangeResponse {
-    if sorts_afterwards(request) {
-        found.kvs.sort_by(|one, other| match request.sort_target {
-            SortTarget::VERSION => one.version.cmp(&other.version),
-            SortTarget::CREATE => one.create_revision.cmp(&other.create_revision),
-            SortTarget::MOD => one.mod_revision.cmp(&other.mod_revision),
-            _ => one.value.cmp(&other.value),
-        });
-        let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
-        found.more = found.kvs.len() > limit;
-        found.kvs.truncate(limit);
-        if request.keys_only {
-            for pair in &mut found.kvs {
-                pair.value.clear();
-            }
+/// Returns the response to a range request, except for its header. `page` is the first page of the
+/// request's scan.
+pub(super) async fn response_of(
+    reader: &mut PagedRangeReader<'_>,
+    request: &RangeRequest,
+    page: Page,
+) -> Result<RangeResponse, Status> {
+    let count = page.count.unwrap_or(0).cast_signed();
+    let (kvs, more) = if sorts_afterwards(request) {
+        let (scan, page) = Box::pin(sort_first_keys(reader.source(), request, page)).await?;
+        reader.complete(page, || Ok(scan)).await?
+    } else {
+        reader.complete(page, || scan_of(request)).await?
+    };
+    Ok(RangeResponse { header: None, kvs, more, count })
+}
+
+/// Applies the quirk of [`sorts_afterwards`] to `page`, the first page of the request's scan.
+/// Returns the scan that finds the answer in its final order, and the first page of that scan. For
+/// any other request, these are the request's own scan and `page`.
+pub(super) async fn sort_first_keys(
+    context: &CallContext,
+    request: &RangeRequest,
+    mut page: Page,
+) -> Result<(Scan, Page), Status> {
+    let mut unsorted = scan_of(request)?;
+    if !sorts_afterwards(request) {
+        return Ok((unsorted, page));
+    }
+    let mut ordered = RangeRequest { sort_order: SortOrder::ASCEND, ..request.clone() };
+    if !page.cut {
+        sort_page(request, &mut page);
+        return Ok((scan_of(&ordered)?, page));
+    }
+    // The keys fill several pages. Find the last of them, and let the daemon sort the range up to
+    // that key, so that the gateway does not have to hold or sort them all.
+    let count = page.count;
+    ordered.revision = page.revision.unwrap_or(0).cast_signed();
+    if count > Some(unsorted.limit) {
+        unsorted.keys_only = true;
+        while let Some(rest) = unsorted.rest(&page) {
+            page = context.page(rest.clone()).await?;
+            unsorted = rest;
+        }
+        let last = page.items.last().ok_or(Status::DENIED)?;
+        ordered.range_end = [last.key.as_bytes(), keys::ZERO].concat().into();
+    }
+    let sorted = scan_of(&ordered)?;
+    let mut page = context.page(sorted.clone()).await?;
+    page.count = count;
+    Ok((sorted, page))
+}
+
+/// Sorts a page that has all of the first `limit + 1` keys, and then applies the request's limit.
+fn sort_page(request: &RangeRequest, page: &mut Page) {
+    page.items.sort_by(|one, other| match request.sort_target {
+        SortTarget::VERSION => one.version.cmp(&other.version),
+        SortTarget::CREATE => one.create_revision.cmp(&other.create_revision),
+        SortTarget::MOD => one.mod_revision.cmp(&other.mod_revision),
+        _ => one.value_bytes().cmp(other.value_bytes()),
+    });
+    let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
+    page.more = page.items.len() > limit;
+    page.items.truncate(limit);
+    if request.keys_only {
+        for item in &mut page.items {
+            item.value = None;
+            item.value_b64 = None;
         }
     }
-    found
 }

@@ -16,7 +16,8 @@ use crate::api::validation::{TxnOperation, check_size, check_txn};
 use crate::api::{keys, kv};
 use crate::node::{CallContext, NodeHandle};
 use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse};
-use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
+use crate::proto::{RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp};
+use crate::proto::{TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
 /// A transaction may have this many times `--max-txn-ops` operations in total, counting all
@@ -77,7 +78,7 @@ fn transaction_of(request: &TxnRequest) -> Result<Transaction, Status> {
 fn step_of(op: &RequestOp) -> Result<Step, Status> {
     match TxnOperation::of(op)? {
         TxnOperation::Range(request) => {
-            let mut scan = range::scan_of(request)?;
+            let mut scan = range::step_of(request)?;
             // Inside a transaction, etcd answers a read at a negative revision with the error
             // "compacted". To match that, read at revision 0, for which the daemon gives the same
             // error.
@@ -171,12 +172,13 @@ impl TxnResponseConverter<'_> {
         let mut answer = ResponseOp::default();
         match (op, result) {
             (TxnOperation::Range(request), StepDone::Scan(page)) => {
-                let found = reader.complete(page, || range::scan_of(request)).await?;
-                let response = RangeResponse { header, ..range::response_of(request, found) };
-                answer.response_range = Some(response.into());
+                // The transaction was linearizable, so the rest of its page must be read that way.
+                let request = RangeRequest { serializable: false, ..request.clone() };
+                let found = range::response_of(reader, &request, page).await?;
+                answer.response_range = Some(RangeResponse { header, ..found }.into());
             }
             (TxnOperation::Put(request), StepDone::Put { previous }) => {
-                let prev_kv = kv::previous(reader, previous, &request.key, b"").await?.pop();
+                let prev_kv = kv::previous_pair(reader, previous, &request.key).await?;
                 answer.response_put = Some(PutResponse { header, prev_kv }.into());
             }
             (TxnOperation::Delete(delete), StepDone::DeleteRange { deleted, previous }) => {

@@ -141,6 +141,7 @@ impl EtcdContents {
         loop {
             range.limit = limit.try_into()?;
             let RangeResponse { kvs, more, .. } = client.unary("KV/Range", &range).await?;
+            let kvs: Vec<_> = kvs.iter().collect();
             let longest = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).max().unwrap_or(0);
             limit = (PAGE_BYTES / longest.max(1)).min(limit * 4).clamp(PAGE_KEYS.0, PAGE_KEYS.1);
             for kv in &kvs {

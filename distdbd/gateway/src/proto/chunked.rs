@@ -68,7 +68,7 @@ impl ChunkedProtobufEncoder {
     ) -> Vec<Vec<u8>> {
         let mut pieces = Self { is_json, done: Vec::new(), current: prefix };
         pieces.message(message).await;
-        pieces.done.extend(Some(pieces.current).filter(|last| !last.is_empty()));
+        pieces.end_piece();
         pieces.done
     }
 
@@ -95,7 +95,13 @@ impl ChunkedProtobufEncoder {
     async fn element(&mut self, element: impl ProtobufFieldElement, tag: u32) {
         match (element.long_length(), self.is_json) {
             (None, true) => element.write_json(&mut self.current),
-            (None, false) => element.encode_as(tag, &mut self.current),
+            (None, false) => match element.into_encoded() {
+                Ok(piece) => {
+                    self.end_piece();
+                    self.done.push(piece);
+                }
+                Err(element) => element.encode_as(tag, &mut self.current),
+            },
             (Some(_), true) => self.message(element).await,
             (Some(length), false) => {
                 encode_key(tag, WireType::LengthDelimited, &mut self.current);
@@ -106,8 +112,15 @@ impl ChunkedProtobufEncoder {
         // Start a new buffer when the current one is nearly full (15/16 of `PIECE_BYTES`). Filling
         // it completely would often overflow its capacity, and cause a reallocation.
         if self.current.len() >= PIECE_BYTES - PIECE_BYTES / 16 {
-            self.done.push(std::mem::replace(&mut self.current, Vec::with_capacity(PIECE_BYTES)));
+            self.end_piece();
+            self.current.reserve_exact(PIECE_BYTES);
             tokio::task::yield_now().await;
+        }
+    }
+
+    fn end_piece(&mut self) {
+        if !self.current.is_empty() {
+            self.done.push(std::mem::take(&mut self.current));
         }
     }
 }
@@ -123,7 +136,8 @@ mod tests {
     #[test]
     fn pieces_add_up_to_the_message_and_each_step_makes_one() {
         let pair = |size| KeyValue { value: vec![7; size].into(), lease: 1, ..Default::default() };
-        let kvs = (0..1_000).chain([PIECE_BYTES, 0, PIECE_BYTES]).map(pair).collect();
+        let pairs: Vec<_> = (0..1_000).chain([PIECE_BYTES, 0, PIECE_BYTES]).map(pair).collect();
+        let kvs = pairs[..].into();
         let range = RangeResponse { kvs, count: 9, header: Some(Default::default()), more: false };
         let op = ResponseOp { response_range: Some(range.into()), ..ResponseOp::default() };
         let responses = vec![op.clone(), ResponseOp::default(), op];
@@ -140,7 +154,8 @@ mod tests {
                     Poll::Pending => steps += 1,
                 }
             };
-            assert!(pieces.concat() == whole && steps >= pieces.len());
+            // In protobuf, the pairs are encoded already, so their pieces need no step.
+            assert!(pieces.concat() == whole && (steps >= pieces.len() || !is_json));
             assert!(pieces.iter().all(|piece| piece.len() < 3 * PIECE_BYTES));
         }
     }

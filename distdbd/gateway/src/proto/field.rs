@@ -19,6 +19,12 @@ pub(super) trait ProtobufFieldElement:
 
     fn length_as(&self, tag: u32) -> usize;
 
+    /// Returns the element's protobuf if the element already holds it, which saves a copy. Any
+    /// other element is returned as the error.
+    fn into_encoded(self) -> Result<Vec<u8>, Self> {
+        Err(self)
+    }
+
     fn merge_from(
         &mut self,
         wire: WireType,

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::proto::KeyValueList;
+
 enumerations! {
     SortOrder { NONE = 0, ASCEND = 1, DESCEND = 2 }
     SortTarget { KEY = 0, VERSION = 1, CREATE = 2, MOD = 3, VALUE = 4 }
@@ -48,7 +50,7 @@ messages! {
 
     RangeResponse {
         1 header: Option<ResponseHeader>,
-        2 kvs: Vec<KeyValue>,
+        2 kvs: KeyValueList<2>,
         3 more: bool,
         /// The number of keys in the whole range, before the limit and the filters are applied.
         4 count: i64,
@@ -77,7 +79,7 @@ messages! {
     DeleteRangeResponse {
         1 header: Option<ResponseHeader>,
         2 deleted: i64,
-        3 prev_kvs: Vec<KeyValue>,
+        3 prev_kvs: KeyValueList<3>,
     }
 
     /// One operation of a transaction. Exactly one field is set.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::ops::reply::Item;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::value::Value;
 use tokio::task::{JoinSet, yield_now};
@@ -22,9 +23,9 @@ async fn a_list_reads_each_key_once_however_long_it_is() {
         let store = FakeRangePageSource::new(vec![1; count]);
         let mut scan = all();
         scan.limit = limit;
-        let found = store.read(scan).await.expect("it fits");
-        assert!(found.kvs.into_iter().map(|pair| pair.key).eq((0..wanted).map(name)));
-        assert_eq!((found.more, store.items_read.get()), (limit > 0, wanted));
+        let (kvs, more) = store.read(scan).await.expect("it fits");
+        assert!(kvs.iter().map(|pair| pair.key).eq((0..wanted).map(name)));
+        assert_eq!((more, store.items_read.get()), (limit > 0, wanted));
     }
 }
 
@@ -33,7 +34,7 @@ async fn concurrent_lists_queue_also_if_their_first_pages_mislead() {
     for (short, mib_max) in [(0, 128 + 20 * PAGE_ITEMS), (PAGE_ITEMS, 50 + 20 * PAGE_ITEMS)] {
         let store = FakeRangePageSource::new([vec![1; short], vec![MIB; 50]].concat());
         let read = |store: Arc<FakeRangePageSource>| async move {
-            store.read(all()).await.map(|found| found.kvs.len())
+            store.read(all()).await.map(|(kvs, _)| kvs.iter().count())
         };
         let reads: JoinSet<_> = (0..20).map(|_| read(Arc::clone(&store))).collect();
         assert_eq!(reads.join_all().await, vec![Ok(short + 50); 20]);
@@ -46,22 +47,24 @@ async fn a_short_list_passes_a_long_one() {
     let store = FakeRangePageSource::new(vec![MIB; 10]);
     let mut long = store.budget.open();
     assert!(long.try_reserve(ANSWER_BYTES_MAX) && !store.budget.open().try_reserve(50 * MIB));
-    assert_eq!(store.read(all()).await.map(|found| found.kvs.len()), Ok(10));
+    assert_eq!(store.read(all()).await.map(|(kvs, _)| kvs.iter().count()), Ok(10));
 }
 
 #[tokio::test]
 async fn a_read_above_the_limit_is_refused_before_it_takes_memory() {
     for short in [0, 100] {
         let store = FakeRangePageSource::new([vec![1; short], vec![MIB; 1_100]].concat());
-        assert_eq!(store.read(all()).await.err(), Some(too_long()));
-        assert_eq!(store.peak_mib(), 2 * PAGE_ITEMS);
+        let mut reader = PagedRangeReader::new(&*store);
+        let first = store.page(all()).await.expect("a page");
+        assert_eq!(reader.complete::<2>(first, || Ok(all())).await.err(), Some(too_long()));
+        assert_eq!(reader.held_bytes / MIB, PAGE_ITEMS);
     }
 }
 
 #[tokio::test]
 async fn a_read_that_only_seems_too_long_is_served() {
     let store = FakeRangePageSource::new([vec![MIB; 8], vec![1; 1_100]].concat());
-    assert_eq!(store.read(all()).await.map(|found| found.kvs.len()), Ok(1_108));
+    assert_eq!(store.read(all()).await.map(|(kvs, _)| kvs.iter().count()), Ok(1_108));
 }
 
 /// A fake store with one key for each value size in `sizes`.
@@ -69,8 +72,8 @@ struct FakeRangePageSource {
     sizes: Vec<usize>,
     budget: ReadMemoryBudget,
     items_read: AtomicMetric,
-    /// The bytes of all values that the readers hold.
-    held: Arc<AtomicMetric>,
+    /// The bytes of all values that unfinished reads have fetched.
+    held: AtomicMetric,
     peak: AtomicUsize,
 }
 
@@ -83,13 +86,16 @@ impl FakeRangePageSource {
             sizes,
             budget,
             items_read: AtomicMetric::default(),
-            held: Arc::default(),
+            held: AtomicMetric::default(),
             peak: AtomicUsize::default(),
         })
     }
 
-    async fn read(&self, scan: Scan) -> Result<RangeResponse, Status> {
-        PagedRangeReader::new(self).complete(self.page(scan.clone()).await?, || Ok(scan)).await
+    async fn read(&self, scan: Scan) -> Result<(KeyValueList<2>, bool), Status> {
+        let first = self.page(scan.clone()).await?;
+        let (kvs, more) = PagedRangeReader::new(self).complete(first, || Ok(scan)).await?;
+        self.held.subtract(kvs.iter().map(|pair| pair.value.len()).sum());
+        Ok((kvs, more))
     }
 
     fn peak_mib(&self) -> usize {
@@ -99,7 +105,8 @@ impl FakeRangePageSource {
     fn item(&self, index: usize) -> Item {
         self.held.add(self.sizes[index]);
         self.peak.fetch_max(self.held.get(), Relaxed);
-        let bytes = Bytes::from_owner(SizeOnlyFakeValue(self.sizes[index], Arc::clone(&self.held)));
+        static BYTES: [u8; MIB] = [0xff; MIB];
+        let bytes = Bytes::from_static(&BYTES[..self.sizes[index]]);
         let key = name(index).as_str().try_into().expect("a key");
         Item::new(key, Value::try_from(bytes).ok(), 1, 1, 1)
     }
@@ -122,22 +129,6 @@ impl RangePageSource for FakeRangePageSource {
         page.more = taken < rest.len();
         page.cut = page.more && taken < limit_of(&scan);
         Ok(page)
-    }
-}
-
-/// A value that adds its size to the fake store's count of held bytes, but allocates no memory.
-struct SizeOnlyFakeValue(usize, Arc<AtomicMetric>);
-
-impl AsRef<[u8]> for SizeOnlyFakeValue {
-    fn as_ref(&self) -> &[u8] {
-        static BYTES: [u8; MIB] = [0xff; MIB];
-        &BYTES[..self.0]
-    }
-}
-
-impl Drop for SizeOnlyFakeValue {
-    fn drop(&mut self) {
-        self.1.subtract(self.0);
     }
 }
 
