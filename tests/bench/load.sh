@@ -12,7 +12,7 @@ shopt -s inherit_errexit
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export LC_ALL=C
 PATH=$PATH:$root/target/release
-ALL=packaged,update,past,resume,list,purge,history,leases,read,watches,compact,snapshot,catchup
+ALL=packaged,update,past,resume,list,stream,purge,history,leases,read,watches,compact,snapshot,catchup
 IFS=', ' read -ra wanted <<<"${*:-$ALL}"
 for group in "${wanted[@]}"; do
     [[ ,$ALL, == *",$group,"* ]] || { echo "unknown group '$group'; expected some of $ALL" >&2 && exit 64; }
@@ -243,11 +243,22 @@ list_rows() {
     plot 5 "Slowest read while a client lists $((count * bytes / 1000000)) MB" ms
 }
 
+stream_rows() {
+    [ "$times" = 1 ] || return 0
+    play stream 1000000 100
+    row 4 "$count keys of $bytes B in pages of 10000, CPU us/key"
+    row 2 'the same by RangeStream' '<=' "$(figure distdb 4)"
+    row 1 'growth of the gateway or of etcd during that stream, MiB' '<' 50
+    row 3 'slowest get beside that stream, ms' '<=' 20
+    row 5 'slowest get beside one Range of these keys, ms' '<=' 20
+}
+
 rows() {
     local each
     case $group in
     packaged) packaged_rows ;;
     list) list_rows ;;
+    stream) stream_rows ;;
     catchup) catchup_rows ;;
     compact)
         play compact 90000 8000

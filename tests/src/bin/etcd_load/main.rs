@@ -32,7 +32,8 @@ fn main() -> io::Result<()> {
     if words.first().is_some_and(|word| word == "--scene") {
         for figure in workloads::run(&words[1..])? {
             let decimals = if figure >= 100.0 || figure.fract() == 0.0 { 0 } else { 2 };
-            println!("{figure:.decimals$}");
+            // A store that lacks a call has no figure for it.
+            println!("{}", format!("{figure:.decimals$}").replace("NaN", "-"));
         }
         return Ok(());
     }

@@ -38,6 +38,22 @@ impl ServerProcesses<'_> {
         })
     }
 
+    /// Returns the MiB by which `work` raises the resident memory of the last process at its peak.
+    pub(crate) fn growth_of_last(self, work: impl FnOnce() -> io::Result<()>) -> io::Result<f64> {
+        const RESET_PEAK: &str = "5";
+        let last = Self(self.0.rsplit(',').next().unwrap_or_default());
+        let peak_kib = || {
+            last.sum("status", |text| {
+                let line = text.lines().find_map(|it| it.strip_prefix("VmHWM:"))?;
+                line.split_whitespace().next()?.parse().ok()
+            })
+        };
+        fs::write(format!("/proc/{}/clear_refs", last.0), RESET_PEAK)?;
+        let before = peak_kib()?;
+        work()?;
+        Ok((peak_kib()? - before) / 1_024.0)
+    }
+
     /// `utime` and `stime` of proc_pid_stat(5).
     fn ticks(self) -> io::Result<f64> {
         self.sum("stat", |text| {

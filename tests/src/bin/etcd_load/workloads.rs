@@ -23,6 +23,7 @@ const BATCH: usize = 50;
 const NOISE_BYTES: usize = 4 * 1024 * 1024;
 
 // Fields of `RangeRequest` and `RangeResponse`.
+const LIMIT: u8 = 3;
 const REVISION: u8 = 4;
 const SORT_ORDER: u8 = 5;
 const SORT_TARGET: u8 = 6;
@@ -60,6 +61,7 @@ pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
         "past" => scene.past(grpc),
         "resume" => scene.resume(grpc),
         "list" => scene.list(grpc),
+        "stream" => scene.stream(grpc),
         "purge" => scene.purge(grpc),
         "history" => scene.history(grpc),
         "leases" => scene.leases(grpc),
@@ -162,6 +164,31 @@ impl EtcdWorkload<'_> {
         }
         let mut whole = || list(grpc, &below("many"), self.count);
         figures.push(median(|| Ok(percentile(&self.beside("KV/Range", &mut whole)?.1, 100)))?);
+        Ok(figures)
+    }
+
+    /// Reads `count` keys in three ways. For RangeStream: the MiB by which the serving process
+    /// grows, the CPU microseconds for each key, and the milliseconds of the slowest get beside it.
+    /// Then the CPU microseconds for each key of a list in pages, and the slowest get beside one
+    /// Range.
+    fn stream(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        self.fill(grpc, "pods", self.count, self.count)?;
+        let cpu_per_key = |read: &mut dyn FnMut() -> Result<()>| {
+            median(|| Ok(self.servers.measure(&mut *read)?.cpu_seconds * 1e6 / self.count as f64))
+        };
+        let slowest_get = |read: &mut (dyn FnMut() -> Result<()> + Send)| {
+            median(|| Ok(percentile(&self.beside("KV/Range", &mut *read)?.1, 100)))
+        };
+        // etcd has the call since 3.7.
+        let mut figures = if grpc.try_ask("KV/RangeStream", &field(1, b"other"))?.is_some() {
+            let mut read = || list_as_stream(grpc, "pods", self.count);
+            let growth = self.servers.growth_of_last(&mut read)?;
+            vec![growth, cpu_per_key(&mut read)?, slowest_get(&mut read)?]
+        } else {
+            vec![f64::NAN; 3]
+        };
+        figures.push(cpu_per_key(&mut || list_in_pages(grpc, "pods", self.count))?);
+        figures.push(slowest_get(&mut || list(grpc, &below("pods"), self.count))?);
         Ok(figures)
     }
 
@@ -379,6 +406,33 @@ fn position(grpc: &mut Grpc) -> Result<[usize; 2]> {
 
 fn list(grpc: &mut Grpc, request: &[u8], keys: usize) -> Result<()> {
     expect(keys, "keys", fields(&grpc.ask("KV/Range", request)?, KVS).count())
+}
+
+fn list_as_stream(grpc: &mut Grpc, folder: &str, keys: usize) -> Result<()> {
+    let mut seen = 0;
+    grpc.call("KV/RangeStream", &below(folder))?;
+    while let Some(response) = grpc.receive()?.1 {
+        seen += fields(&response, 1).flat_map(|(_, chunk)| fields(chunk, KVS)).count();
+    }
+    expect(keys, "keys", seen)
+}
+
+/// Lists a folder at one revision, as Kubernetes loads a cache from a store without RangeStream.
+fn list_in_pages(grpc: &mut Grpc, folder: &str, keys: usize) -> Result<()> {
+    const PAGE_KEYS: usize = 10_000;
+    let [revision, _] = position(grpc)?;
+    let first = [below(folder), number(LIMIT, PAGE_KEYS), number(REVISION, revision)].concat();
+    let mut request = first.clone();
+    let mut seen = 0;
+    while seen < keys {
+        let page = grpc.ask("KV/Range", &request)?;
+        let Some((index, (_, last))) = fields(&page, KVS).enumerate().last() else { break };
+        seen += index + 1;
+        let (_, key) = fields(last, 1).next().unwrap_or_default();
+        // The later of two fields with one tag counts.
+        request = [first.clone(), field(1, &[key, b"\0"].concat())].concat();
+    }
+    expect(keys, "keys", seen)
 }
 
 /// Asks for a watch of each of these quiet keys, about 10,000 at a time.
