@@ -129,7 +129,7 @@ long_put() {
     holds node1 k v
     answers_with '*grpc-status: 3*etcdserver: key is not provided*' grpc KV/Put '\0\0\0\0\0'
     # Without a body: curl 7 drops an answer that arrives before it has sent all (RFC 9113 §8.1).
-    answers_with '*grpc-status: 12*' fetch etcdserverpb.KV/RangeStream --http2-prior-knowledge \
+    answers_with '*grpc-status: 12*' fetch etcdserverpb.KV/Unknown --http2-prior-knowledge \
         --request POST --header 'Content-Type: application/grpc' --dump-header - --output /dev/null
 }
 
@@ -232,6 +232,30 @@ long_put() {
     follow many watch @requests
     eventually grep -q '"watch_id":"-1"' many
     [ "$(grep -vc created many)" = 1 ]
+}
+
+@test "RangeStream sends a range in chunks, and refuses the options that etcd refuses" {
+    start_single
+    start_gateway
+    # grpc METHOD FIELDS: asks for the range from a to z, and writes the answer to the file METHOD.
+    grpc() {
+        printf %b "\0\0\0\0\x$((6 + ${#2} / 4))\x0a\x01a\x12\x01z$2" |
+            fetch "etcdserverpb.KV/$1" --http2-prior-knowledge --data-binary @- \
+                --header 'Content-Type: application/grpc' --dump-header - --output "$1"
+    }
+    ctl put a 1
+    answers_with '*grpc-status: 0*' grpc Range ''
+    answers_with '*grpc-status: 0*' grpc RangeStream ''
+    # The only chunk is the answer of Range, after a prefix, a tag and a length.
+    cmp Range RangeStream 5 7
+    for key in f c e b d; do
+        head -c 900000 /dev/zero | tr '\0' $key | ctl put $key
+    done
+    answers_with '*grpc-status: 0*' grpc RangeStream ''
+    [ "$(tr -cs b-f '\n' <RangeStream | awk 'length >= 900000 { printf "%.1s", $0 }')" = bcdef ]
+    answers_with '*status: 12*RangeStream does not support custom sort orders*' grpc RangeStream '\x28\x02'
+    answers_with '*status: 12*RangeStream does not support revision filters*' grpc RangeStream '\x50\x01'
+    answers_with '*status: 11*is a future revision*' grpc RangeStream '\x20\x7f'
 }
 
 @test "lists and revisions of many pages are complete and in order" {

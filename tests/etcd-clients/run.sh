@@ -11,10 +11,10 @@ root=$(cd "$here/../.." && pwd)
 declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [rolled]=kubernetes
     [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries
     [auth]=etcd [backup]=etcd [prometheus]=etcd [seaweedfs]=seaweedfs [perf]=etcd
-    [crowd]=etcd [storage]=storage)
+    [crowd]=etcd [storage]=storage [range-stream]=libraries)
 # `storage` runs only by its name, because it takes minutes to install.
-declare -A SELECTIONS=([all]='etcdctl auth crowd backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd seaweedfs perf'
-    [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd')
+declare -A SELECTIONS=([all]='etcdctl auth crowd backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd range-stream seaweedfs perf'
+    [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd range-stream')
 # A scenario that takes longer hangs; the slowest takes a minute and a half.
 SCENARIO_SECONDS_MAX=480
 

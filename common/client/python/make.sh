@@ -52,11 +52,11 @@ run_tests() {
 }
 
 lint() {
-    local programs benchmark=$root/tests/bench/python.py
+    local programs others=("$root"/tests/{bench,etcd-clients}/*.py)
     programs=$(tools checks)
-    "$programs/ruff" format --quiet --no-cache --config pyproject.toml --diff . "$benchmark"
+    "$programs/ruff" format --quiet --no-cache --config pyproject.toml --diff . "${others[@]}"
     "$programs/ruff" check --quiet --no-cache .
-    "$programs/ruff" check --quiet --no-cache --config pyproject.toml --ignore ANN,D1 "$benchmark"
+    "$programs/ruff" check --quiet --no-cache --config pyproject.toml --ignore ANN,D1 "${others[@]}"
     "$programs/mypy" --cache-dir "$built/python/mypy"
     cargo fmt --check
     PYO3_BUILD_EXTENSION_MODULE=1 cargo clippy --locked -- -D warnings

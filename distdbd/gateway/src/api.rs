@@ -14,6 +14,7 @@ mod lock_queue;
 mod paged_scan;
 pub(crate) mod permissions;
 mod range;
+pub(crate) mod range_stream;
 pub(crate) mod snapshot;
 pub(crate) mod txn;
 mod validation;

@@ -75,8 +75,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
 const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The memory limit for large responses to unary calls that are not sent yet. Above it, clients
-/// that don't read their responses are disconnected.
+/// The memory limit for the unsent parts of large responses to unary calls and of RangeStream.
+/// Above it, clients that don't read their responses are disconnected.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 

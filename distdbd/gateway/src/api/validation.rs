@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use distdb_protocol::ops::transaction::DEPTH_MAX;
 use distdb_protocol::sizes::RAFT_VALUE_BYTES_MAX;
 
+use crate::api::range;
 use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::proto::{SortOrder, SortTarget};
 use crate::status::{Code, Status};
@@ -56,6 +57,19 @@ impl<'a> TxnOperation<'a> {
             Self::Put(_) | Self::Delete(_) | Self::Txn(_) => Ok(()),
         }
     }
+}
+
+/// Validates the request of RangeStream. etcd serves fewer options there than in Range.
+pub(super) fn check_range_stream(request: &RangeRequest) -> Result<(), Status> {
+    TxnOperation::Range(request).check()?;
+    let unsupported = |what| {
+        Err(Status::new(Code::Unimplemented, format!("RangeStream does not support {what}")))
+    };
+    match (request.sort_order, request.sort_target) {
+        (SortOrder::NONE, _) | (SortOrder::ASCEND, SortTarget::KEY) => {}
+        _ => return unsupported("custom sort orders"),
+    }
+    if range::has_filters(request) { unsupported("revision filters") } else { Ok(()) }
 }
 
 /// Validates an etcd transaction, including nested ones. Each of its three lists (compare, success,

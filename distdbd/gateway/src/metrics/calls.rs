@@ -39,7 +39,7 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
     let labels = |(service, method)| {
         let kind = match name {
             "Watch" | "LeaseKeepAlive" => "bidi_stream",
-            "Snapshot" | "Observe" | "HealthWatch" => "server_stream",
+            "RangeStream" | "Snapshot" | "Observe" | "HealthWatch" => "server_stream",
             _ => "unary",
         };
         format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)

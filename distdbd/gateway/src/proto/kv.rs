@@ -56,6 +56,11 @@ messages! {
         4 count: i64,
     }
 
+    /// One chunk of the answer to a range request.
+    RangeStreamResponse {
+        1 range_response: Option<RangeResponse>,
+    }
+
     PutRequest {
         1 key: Bytes,
         2 value: Bytes,

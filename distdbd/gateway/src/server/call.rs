@@ -17,7 +17,7 @@ use crate::proto::{Json, Message};
 use crate::server::identity::token_of;
 use crate::server::{CALLS_MAX, ClientConnection};
 use crate::status::{Code, Status};
-use crate::wire::backlog::ACCOUNT_BYTES_MAX;
+use crate::wire::backlog::{ACCOUNT_BYTES_MAX, ResponseBacklogShare};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::{self, HttpResponse, ResponseSink, WireFormat};
 
@@ -27,6 +27,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// When the gateway closes its port, a lease renewal through the JSON API gets this long to finish.
 const RENEWAL_GRACE: Duration = Duration::from_secs(1);
+
+type StreamHandler<F> = fn(CallContext, RequestReader, ResponseSink) -> F;
 
 /// A call that is within the limit of concurrent calls, and whose handler has not run yet.
 pub(super) struct AdmittedCall {
@@ -140,26 +142,47 @@ impl AdmittedCall {
         format.answer(pieces.into_iter().map(|piece| account.charge(piece)).collect())
     }
 
+    /// Runs the handler of a streaming call, which ends when the gateway closes its port.
+    pub(super) async fn stream<F>(self, handler: StreamHandler<F>) -> HttpResponse
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        // A lease renewal through the JSON API is really one short request, so give it time to
+        // finish.
+        let is_short = self.format == WireFormat::Json && self.record.method == "LeaseKeepAlive";
+        let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
+        let account = self.connection.server.streams.open(Arc::clone(&self.connection.evicted));
+        self.spawn_stream(handler, account, grace).await
+    }
+
+    /// Runs the handler of a call that sends one answer as a stream of chunks. Like a unary call,
+    /// it may finish when the gateway stops, and its unsent chunks take no memory from watches and
+    /// lease renewals.
+    pub(super) async fn chunked<F>(self, handler: StreamHandler<F>) -> HttpResponse
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let account = self.connection.server.answers.open(Arc::clone(&self.connection.evicted));
+        self.spawn_stream(handler, account, Duration::MAX).await
+    }
+
     /// Runs the handler of a streaming call in its own task. The task ends when the handler
     /// returns, the client disconnects, the deadline passes, a required leader is lost, or the port
-    /// closes.
-    pub(super) async fn stream<F>(
+    /// has been closed for `grace`.
+    async fn spawn_stream<F>(
         self,
-        handler: fn(CallContext, RequestReader, ResponseSink) -> F,
+        handler: StreamHandler<F>,
+        account: Arc<ResponseBacklogShare>,
+        grace: Duration,
     ) -> HttpResponse
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let Self { connection, context, format, requests, needs_leader, mut record, .. } = self;
         let (sender, mut pieces) = mpsc::unbounded_channel();
-        let account = connection.server.streams.open(Arc::clone(&connection.evicted));
         let deadline = context.deadline;
         let handling =
             handler(context, requests, ResponseSink::new(format, sender.clone(), account));
-        // Streams normally end as soon as the gateway closes its port. But a lease renewal through
-        // the JSON API is really one short request, so give it time to finish.
-        let is_short = format == WireFormat::Json && record.method == "LeaseKeepAlive";
-        let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
             let expiry = async {
                 Box::pin(sleep_until(deadline?)).await;

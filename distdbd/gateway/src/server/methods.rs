@@ -8,7 +8,8 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ORIGIN};
 
 use crate::api::auth::{self, MethodAuthRequirement};
-use crate::api::{cluster, election, hash, health, kv, lease, lock, snapshot, txn, watch};
+use crate::api::{cluster, election, hash, health, kv, lease, lock};
+use crate::api::{range_stream, snapshot, txn, watch};
 use crate::metrics;
 use crate::server::call::AdmittedCall;
 use crate::server::{ClientConnection, probes};
@@ -40,6 +41,7 @@ macro_rules! methods {
 
 methods! {
     "/etcdserverpb.KV/Range" ["kv/range"] unary kv::range => Checked,
+    "/etcdserverpb.KV/RangeStream" [] chunked range_stream::range_stream => Checked,
     "/etcdserverpb.KV/Put" ["kv/put"] unary kv::put => Checked,
     "/etcdserverpb.KV/Txn" ["kv/txn"] unary txn::txn => Checked,
     "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] unary kv::delete_range => Checked,

@@ -55,7 +55,7 @@ struct ResponseProgressGroup {
 }
 
 /// Tracks and limits the memory of responses that clients have not read yet. There is one instance
-/// for streaming calls, and one for large responses to unary calls.
+/// for RangeStream and the large responses to unary calls, and one for the other streaming calls.
 #[derive(Debug)]
 pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
