@@ -9,6 +9,7 @@
 pub(crate) mod boottime;
 pub(crate) mod check;
 pub(crate) mod child;
+mod descriptors;
 pub(crate) mod direct;
 pub(crate) mod forward;
 pub(crate) mod guarded;

@@ -85,7 +85,8 @@ load programs
         eventually has_got worker TERM
         touch go
         end_of "$helper"
-        [ "$code" = 0 ]
+        # These two record finished work, so they fail after an interruption.
+        if [[ $name == @(once|queue)* ]]; then ((code > 128)); else [ "$code" = 0 ]; fi
     done
 }
 
@@ -143,8 +144,8 @@ load programs
     done
 }
 
-@test "a program that has left the script's session gets TERM" {
-    wrap 'lock l' -- sh -c 'setsid ./server a; echo never'
+@test "a service that has left the script's session gets TERM" {
+    wrap 'elect e v' -- sh -c 'setsid ./server a; echo never'
     eventually test -s pid-a
     kill "$wrapper"
     eventually has_got a TERM
@@ -268,7 +269,7 @@ load programs
     eventually eval '[ "$(grep -c "^S..Pnd:.0*$" /proc/$wrapper/status)" = 2 ]'
     touch go
     end_of "$helper"
-    [[ $code == 0 && $(gunzip <dump.gz) == data ]]
+    [[ $code == 131 && $(gunzip <dump.gz) == data ]]
 }
 
 @test "a hook that times out is stopped, but not the daemon that it has started" {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Work counts as done only when it is done: an interrupted run is not recorded, a lock lasts as long
-# as its job's processes, and a stop spares what a program needs to end cleanly.
+# Work counts as done only when it is done: an interrupted run is not recorded, a lock lasts until
+# its job's output is written, and a stop spares what a program needs to end cleanly.
 
 load common
 load locks
@@ -37,6 +37,7 @@ interrupt() {
 @test "a queue's item stays, uncounted, if its job is stopped and exits with 0" {
     ctl queue push jobs item
     interrupt queue take jobs --tries 1 -- sh -c "$TRAPS"
+    [ "$code" = 143 ]
     interrupt queue take jobs --tries 1 --loop -- sh -c "$TRAPS"
     [ "$(grep -c 'was interrupted, and stays in the queue' said)" = 2 ]
     expect 0 ctl queue take jobs --tries 1 --nonblock -- cat
@@ -52,10 +53,14 @@ interrupt() {
     eventually grep -qsx item taken
 }
 
-@test "once records no period if its job is stopped and exits with 0, or during its leftovers" {
+@test "once records no period if its job is stopped and exits with 0, or while its output is read" {
     interrupt once n --per 1d -- sh -c "$TRAPS"
+    [ "$code" = 143 ]
     grep -q 'n was interrupted' said
-    interrupt once n --per 1d -- sh -c '(while kill -0 $$; do :; done; touch began; tail -f never) &'
+    interrupt once n --force -- sh -c "$TRAPS"
+    [ "$code" = 143 ]
+    interrupt once n --per 1d -- sh -c 'echo | (while kill -0 $$; do :; done; touch began; tail -f never) &'
+    [ "$code" = 143 ]
     signal=HUP interrupt once n --per 1d -- bash -c 'trap "exit 0" HUP; touch began
         while :; do read -rt 0.02 <>never; done'
     expect 0 ctl once n --per 1d -- echo ran
@@ -115,18 +120,20 @@ interrupt() {
     done
 }
 
-@test "a stop or a lost lock ends a job's leftovers and its daemons" {
+@test "while a job's output is read, a stop or a lost lock ends its leftovers, but not its daemons" {
     for stop in 'kill "$wrapper"' 'ctl lease revoke "$(<lease)"'; do
         wrap 'lock l' --ttl $((3 * slowness))s -- sh -c 'echo $DISTDB_LEASE >lease
-            setsid ./server daemon & nohup ./server a >/dev/null &'
+            setsid ./server daemon & ./server other & echo | ./server a &'
         eventually grep -q 'waiting for server' said
-        refute grep -q "pid $(<pid-daemon)" said
+        helpers+=("$(<pid-daemon)")
+        refute grep -qE "pid ($(<pid-daemon)|$(<pid-other))" said
         touch go
         eval "$stop"
         end_of "$helper"
         [[ $code == 143 || $code == 6 ]]
         is_dead "$(<pid-a)"
-        is_dead "$(<pid-daemon)"
+        is_dead "$(<pid-other)"
+        refute is_dead "$(<pid-daemon)"
     done
 }
 
@@ -197,8 +204,10 @@ END
     cat >busy <<'END'
 for ((i = 0; i < 300; i++)); do read -rt "$1" <>never & done
 while ((SECONDS < $1)); do (: &); done &
+echo | while ((SECONDS < $1)); do read -rt 0.1 <>never; done &
 END
     expect 0 ctl lock l --ttl $((4 * slowness))s -- bash busy $((5 * slowness))
+    [[ $stderr == *'waiting for bash'* ]]
 }
 
 @test "a restart waits 90 s by default" {
@@ -220,16 +229,13 @@ END
     ctl lock l -- flock -n mutex true
 }
 
-@test "a process that /proc hides holds the lock, and is stopped" {
+@test "a stop reaches a process that /proc hides" {
     needs_root
     hide=(unshare --mount sh -c 'mount -t proc -o hidepid=2,gid=65533 proc /proc && exec "$@"' -
         setpriv --bounding-set -sys_ptrace --inh-caps -sys_ptrace)
     "${hide[@]}" true 2>/dev/null || skip 'it needs to mount /proc'
-    background "${hide[@]}" "$bin/distdbctl" lock l -- sh -c 'setsid ./server a & sh -c "$0" &' "$OTHER" 2>said
+    background "${hide[@]}" "$bin/distdbctl" lock l -- sh -c '(sh -c "$0" &); tail -f never' "$OTHER" 2>said
     eventually has_other
-    eventually grep -qF "waiting for a process that /proc hides (pid $(<other))" said
-    expect 4 ctl lock l -n -- true
-    touch go
     kill "$helper"
     end_of "$helper"
     is_dead "$(<other)"
@@ -290,17 +296,21 @@ END
     done
 }
 
-@test "as a unit's main process, the command keeps SIGPIPE ignored, and otherwise not" {
+@test "as a unit's main process, a service keeps SIGPIPE ignored, and otherwise no command does" {
     ignores_sigpipe=(bash -c '((0x$(grep -oP "SigIgn:\t\K.*" /proc/$$/status) & 1 << 12))')
-    for name in "${WRAPPERS[@]}" 'exec app/' "exec app/ --restart -- $bin/distdbctl register s v"; do
-        ctl queue push jobs item
-        ctl queue push jobs item
+    for name in "${SERVICES[@]}" 'exec app/' "exec app/ --restart -- $bin/distdbctl register s v" \
+        "lock l -- $bin/distdbctl register s v"; do
         # shellcheck disable=SC2086  # These are words.
         expect 0 sh -c 'SYSTEMD_EXEC_PID=$$ exec "$@"' - "$bin/distdbctl" $name -- "${ignores_sigpipe[@]}"
         # shellcheck disable=SC2086
         SYSTEMD_EXEC_PID=1 expect 1 ctl $name -- "${ignores_sigpipe[@]}"
     done
-    expect 127 sh -c 'SYSTEMD_EXEC_PID=$$ exec "$@"' - "$bin/distdbctl" lock l -- ./missing
+    ctl queue push jobs item
+    for name in "${JOB_WRAPPERS[@]}" "exec app/ -- $bin/distdbctl lock l"; do
+        # shellcheck disable=SC2086
+        expect 1 sh -c 'SYSTEMD_EXEC_PID=$$ exec "$@"' - "$bin/distdbctl" $name -- "${ignores_sigpipe[@]}"
+    done
+    expect 127 sh -c 'SYSTEMD_EXEC_PID=$$ exec "$@"' - "$bin/distdbctl" elect e v -- ./missing
 }
 
 @test "the command can trap a --stop-signal that distdbctl has inherited as ignored" {

@@ -224,7 +224,11 @@ impl CliNodeClient {
                 Ok((_, line)) => return Ok(Ok(fence::in_original_form(&call.request, line))),
                 Err(error) => error,
             };
-            let Some(next) = fence::after_refusal(&call.request, &error.clone().into()) else {
+            let refusal = error.clone().into();
+            if self.fence.drop_freed_after(&refusal) {
+                return self.run_fenced(call, deadline);
+            }
+            let Some(next) = fence::after_refusal(&call.request, &refusal) else {
                 return Ok(Err(error));
             };
             plan = next;
@@ -259,8 +263,13 @@ impl CliNodeClient {
         self.fence.check(&mut self.link, deadline)
     }
 
+    /// Whether this client has found that this process is free of a lock that it started under.
+    pub(crate) fn has_dropped_lock(&self) -> bool {
+        self.fence.has_dropped_lock()
+    }
+
     /// Returns the answer to `original`, given `line`, the answer to its fenced form. If the node
-    /// has refused only that form, this sends `original`.
+    /// has refused only that form, or a token that this process is free of, this sends `original`.
     pub(crate) fn finish_fenced(
         &mut self,
         original: &Call,
@@ -271,11 +280,32 @@ impl CliNodeClient {
         let Some(Err(error)) = may_have_failed.then(|| result::<IgnoredAny>(&line)) else {
             return Ok(fence::in_original_form(&original.request, line));
         };
+        // Another client has planned the write, and still uses the locks that this one has dropped.
+        self.fence.drop_freed_after(&error);
+        if error.fenced && self.fence.has_dropped_lock() {
+            return self.resend(original);
+        }
         let Some(plan) = fence::after_refusal(&original.request, &error) else { return Ok(line) };
         if plan == FencePlan::CheckFirst {
             // Asks for the cluster's id, in case another client has planned the write.
             self.plan_fence(original)?;
             self.check_fence()?;
+        }
+        self.call_once(original, self.deadline())
+    }
+
+    /// Sends a pipeline's write again, under the locks that this process is not free of.
+    fn resend(&mut self, original: &Call) -> Result<Vec<u8>, CliError> {
+        match self.plan_fence(original)? {
+            FencePlan::Fenced(fenced) => {
+                let line = self.call_once(&fenced, self.deadline())?;
+                return match result::<IgnoredAny>(&line) {
+                    Err(error) if self.fence.drop_freed_after(&error) => self.resend(original),
+                    Ok(_) | Err(_) => Ok(fence::in_original_form(&original.request, line)),
+                };
+            }
+            FencePlan::CheckFirst => self.check_fence()?,
+            FencePlan::Unfenced => {}
         }
         self.call_once(original, self.deadline())
     }

@@ -5,16 +5,18 @@ use std::os::fd::BorrowedFd;
 use std::process::{ChildStdin, Command};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::output::StderrMessageStyle;
 use crate::process::boottime::BootClockInstant;
+use crate::process::forward::ForwardedSignal;
 use crate::process::helper::{ChildSetup, not_run};
 use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings, UserCommand};
 use crate::process::signals::UnixSignalReader;
-use crate::process::stopping::{CommandKind, KillDeadlines, notices};
+use crate::process::stopping::{CommandKind, KillDeadlines, UserStopRequest, notices};
 use crate::process::waiting;
 
 /// One execution of a user's command as a child of this process, with no supervising process in
@@ -104,6 +106,18 @@ impl DirectCommand {
             None => RunInstruction::StopBy(BootClockInstant::now() + kill_after),
             Some(_) => RunInstruction::EndLeftovers,
         });
+    }
+
+    /// Stops the command if a signal has asked for that while other code was reading the signals.
+    pub(crate) fn catch_up_on_stop(&mut self) {
+        self.poll();
+        let missed = self.signals.ending_without_key().filter(|signal| *signal != Signal::SIGHUP);
+        let Some(signal) = missed.filter(|_| !self.is_stop_requested) else { return };
+        self.is_stop_requested = true;
+        let forward = Some(ForwardedSignal::through_shells(signal));
+        let signal = signal.into();
+        let request = UserStopRequest { signal, is_from_terminal: false, sender: 0, forward };
+        self.run.instruct(RunInstruction::UserStop(request));
     }
 
     /// Waits until the command has ended. If it is being stopped, also waits for its descendants.

@@ -104,7 +104,7 @@ impl ForwardedSignal {
 /// descendants of a nested `distdbctl`, which would forward the signal to them a second time.
 fn group_below(command: Pid) -> BTreeSet<Pid> {
     let group = getpgid(Some(command));
-    let tree = ProcessTree::read(&[]);
+    let tree = ProcessTree::read(&BTreeSet::new());
     let wrappers = tree.wrappers();
     let is_followed = |parent, child| !wrappers.contains(&parent) && getpgid(Some(child)) == group;
     let mut members = tree.below(command, is_followed);

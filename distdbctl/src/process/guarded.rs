@@ -1,6 +1,7 @@
 //! A user's command that runs below a [guard](super::helper::guard), seen from the `distdbctl` that
 //! has started it. This side sends the guard deadlines and signals, and prints the guard's notices.
 
+use std::collections::BTreeSet;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::process::ExitStatusExt;
@@ -76,13 +77,17 @@ pub(crate) struct GuardedCommand {
     deadlines: KillDeadlines,
     /// The descendants that distdbctl already had before it started the user's command. They must
     /// not be killed with the command. For example, `distdbctl ... 2> >(logger)` makes `logger` a
-    /// child of distdbctl.
-    bystanders: Vec<Pid>,
+    /// child of distdbctl. The sessions of the daemons that a stop spares are added.
+    bystanders: BTreeSet<Pid>,
+    /// The id under which the guard may free the job's leftovers of its lock.
+    pub(crate) job_id: Option<u128>,
     /// The command's exit code, if the command has ended while some of its descendants were still
     /// running.
     early_exit: Option<CliExitCode>,
     has_confirmed_end: bool,
     is_interrupted: bool,
+    is_guard_signalled: bool,
+    does_guard_stay: bool,
     /// The signal that has begun a stop after a job's command had ended by itself.
     leftovers_stopped_by: Option<SignalNumber>,
     /// The names of the processes that still ran when the guard was gone, despite SIGKILL.
@@ -96,20 +101,20 @@ impl GuardedCommand {
     pub(crate) fn start(
         command: UserCommand<'_>,
         deadlines: KillDeadlines,
-        style: StderrMessageStyle,
+        setup: ChildSetup,
         configure: impl FnOnce(&mut Command),
     ) -> Result<Self, CliError> {
-        Self::spawn(command, deadlines, style, configure)
+        Self::spawn(command, deadlines, setup.with_callers_descriptors(), configure)
             .map_err(|error| not_run(&command.words[0], &error))
     }
 
     fn spawn(
         UserCommand { words, kind, stop_signal }: UserCommand<'_>,
         deadlines: KillDeadlines,
-        style: StderrMessageStyle,
+        setup: ChildSetup,
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<Self> {
-        let setup = ChildSetup::new(style).with_callers_descriptors();
+        let style = setup.style();
         // Become a subreaper. If the guard process that supervises the command is killed, this
         // process then adopts the command and its descendants, and can kill them.
         prctl::set_child_subreaper(true)?;
@@ -138,9 +143,12 @@ impl GuardedCommand {
             command: None,
             deadlines,
             bystanders,
+            job_id: None,
             early_exit: None,
             has_confirmed_end: false,
             is_interrupted: false,
+            is_guard_signalled: false,
+            does_guard_stay: false,
             leftovers_stopped_by: None,
             survivors: None,
             end: None,
@@ -209,6 +217,11 @@ impl GuardedCommand {
         self.is_interrupted
     }
 
+    /// Whether the guard has got a signal that asks for a stop, as when systemd signals a whole unit.
+    pub(crate) fn is_guard_signalled(&self) -> bool {
+        self.is_guard_signalled
+    }
+
     /// Returns the names of the processes that SIGKILL has not ended, once the guard has finished.
     /// A guard itself waits for those, so there are some only if the guard was killed, or was given
     /// up at the lease's deadline.
@@ -230,6 +243,11 @@ impl GuardedCommand {
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
+            if let Some(job_id) =
+                self.job_id.filter(|_| !self.is_interrupted && !self.is_guard_signalled)
+            {
+                self.instruct(&RunInstruction::MayFree(job_id));
+            }
             self.instruct(&RunInstruction::CommandEndSeen);
         }
     }
@@ -251,7 +269,9 @@ impl GuardedCommand {
             return;
         }
         let tree = ProcessTree::read(&self.bystanders);
-        for pid in tree.below(pid_of(&self.guard), |_, _| true) {
+        let run = tree.below(pid_of(&self.guard), |_, _| true);
+        descendants::pause(run.iter().copied());
+        for pid in run {
             let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
@@ -285,7 +305,9 @@ impl GuardedCommand {
     }
 
     fn on_ended(&mut self, end: RunEnd) {
-        let _ = self.guard.wait();
+        if !self.does_guard_stay {
+            let _ = self.guard.wait();
+        }
         match end {
             RunEnd::Exited(_) => {}
             RunEnd::Late | RunEnd::Unguarded => terminal::reclaim(),
@@ -321,6 +343,11 @@ impl GuardedCommand {
                 Ok(GuardProcessReport::Notice(notice, names)) => {
                     notices::print(notice, self.kind, &names, self.style);
                 }
+                Ok(GuardProcessReport::Spares(sessions)) => {
+                    self.bystanders.extend(sessions.into_iter().map(Pid::from_raw));
+                }
+                Ok(GuardProcessReport::Signalled) => self.is_guard_signalled = true,
+                Ok(GuardProcessReport::Stays) => self.does_guard_stay = true,
                 Ok(GuardProcessReport::Ended { is_late: true, .. }) => return Some(RunEnd::Late),
                 Ok(GuardProcessReport::Ended { code, .. }) => {
                     // A success from before the stop says nothing about the work that was cut off.

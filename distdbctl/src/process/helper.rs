@@ -7,6 +7,7 @@
 pub(crate) mod check_guard;
 pub(crate) mod death_signal;
 pub(crate) mod descendants;
+pub(crate) mod ended_guard;
 pub(crate) mod guard;
 
 use std::collections::BTreeMap;
@@ -32,12 +33,15 @@ use crate::files::inherited::{self, CLOSING_HELPER};
 use crate::flags::GlobalFlags;
 use crate::helper_processes::pid_of;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
+use crate::process::run::UserCommand;
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::SignalsBlockedByUs;
+use crate::process::stopping::CommandKind;
 use crate::process::terminal;
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
+const ENDED_GUARD: &str = "__ended";
 const CHECK_GUARD: &str = "__check_guard";
 const DRY_RUN: &str = "__dry_run";
 const DEATH_SIGNAL: &str = "__death_signal";
@@ -65,7 +69,7 @@ pub(crate) struct ChildSetup {
     /// the sockets otherwise.
     gets_listen_pid: bool,
     /// Whether systemd has started distdbctl, so that the command stands in for a unit's main
-    /// process. It then keeps SIGPIPE ignored, and so does the command of a nested `distdbctl`.
+    /// process. A service then keeps SIGPIPE ignored, also below a nested `distdbctl`.
     is_main_process: bool,
     /// How to format the error message on stderr if the user's command can't be executed.
     style: StderrMessageStyle,
@@ -131,11 +135,12 @@ pub(crate) fn replacement(words: &[OsString]) -> Command {
 }
 
 /// Builds the user's command `words`. systemd starts a unit's main process with SIGPIPE ignored, but
-/// `Command` resets that signal. So with `is_main_process`, a helper executes the command instead.
+/// `Command` resets that signal. So with `ignores_sigpipe`, a helper executes the command instead.
 ///
-/// Whether the signal was really ignored can't be found out: Rust ignores it before `main`.
-fn user_command(words: &[OsString], is_main_process: bool) -> Command {
-    if is_main_process {
+/// Whether the signal was really ignored can't be found out: Rust ignores it before `main`. So only
+/// services ignore it. In a job, `while ...; done | head` would otherwise never end.
+fn user_command(words: &[OsString], ignores_sigpipe: bool) -> Command {
+    if ignores_sigpipe {
         return helper_command(KEEP_SIGPIPE, &(), words);
     }
     let mut command = Command::new(&words[0]);
@@ -149,6 +154,7 @@ fn user_command(words: &[OsString], is_main_process: bool) -> Command {
 pub(crate) struct ChildLaunchSpec {
     /// The pid of the process that starts the command.
     parent: i32,
+    kind: CommandKind,
     /// The signal that the kernel sends the user's command when its parent dies
     /// (`PR_SET_PDEATHSIG`).
     on_orphaned: Option<SignalNumber>,
@@ -177,13 +183,12 @@ pub(crate) struct LaunchedChild {
 }
 
 impl ChildLaunchSpec {
-    /// Starts the command `words`. Call this only on the main thread: the kernel sends
+    /// Starts the command. Call this only on the main thread: the kernel sends
     /// `on_orphaned` when the spawning thread ends.
     pub(crate) fn spawn(
+        UserCommand { words, kind, stop_signal }: UserCommand<'_>,
         setup: ChildSetup,
         on_orphaned: Option<Signal>,
-        stop_signal: Option<SignalNumber>,
-        words: &[OsString],
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<LaunchedChild> {
         let has_gate = setup.shares_group || on_orphaned.is_none();
@@ -193,6 +198,7 @@ impl ChildLaunchSpec {
         }
         let launch = Self {
             parent: getpid().as_raw(),
+            kind,
             on_orphaned: on_orphaned.map(SignalNumber::from),
             stop_signal,
             gate: theirs.as_ref().map(AsRawFd::as_raw_fd),
@@ -206,7 +212,8 @@ impl ChildLaunchSpec {
 
     fn run(self, words: &[OsString]) -> CliExitCode {
         let Some(program) = words.first() else { return CliExitCode::USAGE };
-        let mut command = user_command(words, self.setup.is_main_process);
+        let is_service = !matches!(self.kind, CommandKind::Job | CommandKind::Hook);
+        let mut command = user_command(words, self.setup.is_main_process && is_service);
         if self.setup.is_main_process {
             command.env(SYSTEMD_EXEC_PID, getpid().to_string());
         }
@@ -287,6 +294,7 @@ pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
         CLOSING_HELPER => Some(execute_without_descriptors(settings, words)),
         LAUNCH => Some(parse_settings::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&parse_settings(settings)?, words)),
+        ENDED_GUARD => Some(ended_guard::run()),
         CHECK_GUARD => Some(check_guard::run(&parse_settings(settings)?, words)),
         DEATH_SIGNAL => Some(death_signal::run(parse_settings(settings)?)),
         KEEP_SIGPIPE => Some(execute_with_sigpipe_ignored(words.first()?, words)),

@@ -74,7 +74,11 @@ impl CheckGuardLink {
         loop {
             match self.next_report(stop)? {
                 GuardProcessReport::Started(pid) => self.running = Some(Pid::from_raw(pid)),
-                GuardProcessReport::CommandEnded(_) | GuardProcessReport::Notice(..) => {}
+                GuardProcessReport::CommandEnded(_)
+                | GuardProcessReport::Notice(..)
+                | GuardProcessReport::Spares(_)
+                | GuardProcessReport::Signalled
+                | GuardProcessReport::Stays => {}
                 GuardProcessReport::Ended { code, is_late } => {
                     self.running = None;
                     return Some(match code {

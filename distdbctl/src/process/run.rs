@@ -3,11 +3,14 @@
 //! children. For a hook, the parent is a subreaper only during a stop, because a hook may start
 //! daemons.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
 use std::process::{ChildStdin, Command, ExitStatus};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use nix::sys::prctl;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::exit::CliExitCode;
 use crate::process::boottime::BootClockInstant;
+use crate::process::descriptors;
 use crate::process::forward::{ForwardedSignal, SignalReach};
 use crate::process::helper::death_signal::DeathSignalSender;
 use crate::process::helper::{ChildLaunchSpec, ChildSetup, LaunchedChild, descendants};
@@ -25,16 +29,21 @@ use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
 use crate::process::stopping::recipients::Deliveries;
 use crate::process::stopping::{
-    CommandKind, KillDeadlines, NeededFacts, StopNotice, StopPolicy, StopStep, UserStopRequest,
+    CommandKind, KillDeadlines, KillReason, NeededFacts, StopNotice, StopPolicy, StopStep,
+    UserStopRequest,
 };
 use crate::process::tree::{self, ProcessNames, ProcessTree};
 
-/// While a job's leftovers work, the end of each wakes this process. After a listing, it rests this
+/// While a job's output is read, the end of each leftover wakes this process. After a listing, it rests this
 /// many times as long as the listing took, so that it leaves the CPU to the job.
 const REST_FACTOR: u32 = 9;
 
 /// The longest such rest, which may delay the beginning of a stop at a lease's deadline.
 const REST_MAX: Duration = Duration::from_millis(250);
+
+/// The commands that this process is running, each with its status once it has been reaped. `render`
+/// runs a check beside a reload, and each of these runs may reap the other's command.
+static COMMANDS: Mutex<BTreeMap<Pid, Option<ExitStatus>>> = Mutex::new(BTreeMap::new());
 
 /// A command that the user has given, and how it is to be stopped.
 #[derive(Debug, Clone, Copy)]
@@ -82,6 +91,9 @@ pub(crate) enum RunInstruction {
     /// by then. Only now can the supervisor tell whether the command was asked to stop, or has
     /// ended by itself.
     CommandEndSeen,
+    /// No signal has interrupted the job with this id, so its leftovers are free of its lock if it
+    /// ends without a stop. See [`ended_guard`](super::helper::ended_guard).
+    MayFree(u128),
     /// Terminate the processes that the command left behind, even if its [`CommandKind`] lets them
     /// stay.
     EndLeftovers,
@@ -131,9 +143,20 @@ pub(crate) struct CommandRun {
     /// The descendants that this process had before it started the command, which must not be
     /// killed with it. For example, with `distdbctl ... 2> >(logger)`, the logger is a child of
     /// distdbctl, because a process keeps its children across exec.
-    bystanders: Vec<Pid>,
+    bystanders: BTreeSet<Pid>,
+    /// The sessions of a job's daemons, which its stop has added to `bystanders`.
+    pub(super) daemon_sessions: BTreeSet<Pid>,
+    inherited_files: BTreeSet<PathBuf>,
+    /// The write ends of [`StopPolicy::held_pipes`].
+    held_pipes: BTreeMap<PathBuf, File>,
     /// The command's exit code, once the command has been reaped.
     exit: Option<CliExitCode>,
+    /// Whether the command has exited, rather than died of a signal.
+    has_exited: bool,
+    /// The id of [`RunInstruction::MayFree`].
+    job_id: Option<u128>,
+    /// Whether the run has ended with processes in the command's session.
+    has_left_processes: bool,
     /// Signals the command if this process dies; only for [`CommandKind::Restartable`], and only
     /// while the command runs.
     death_signal: Option<DeathSignalSender>,
@@ -168,19 +191,27 @@ impl CommandRun {
         };
         let bystanders = descendants::present();
         let session = getsid(None)?;
-        let mut command =
-            ChildLaunchSpec::spawn(setup, on_orphaned, stop_signal, words, configure)?;
+        let inherited_files = descriptors::inherited_files();
+        let command = UserCommand { words, kind, stop_signal };
+        let mut command = ChildLaunchSpec::spawn(command, setup, on_orphaned, configure)?;
         let mut death_signal = None;
         if on_orphaned.is_none() {
             let signal = stop_signal.unwrap_or(Signal::SIGTERM.into());
             let sender = DeathSignalSender::start(command.pid, signal);
             death_signal = Some(sender.inspect_err(|_| _ = command.process.kill())?);
         }
+        commands().insert(command.pid, None);
         Ok(Self {
             kind,
             policy: StopPolicy::new(kind, stop_signal, deadlines, command.pid, session),
             bystanders,
+            daemon_sessions: BTreeSet::new(),
+            inherited_files,
+            held_pipes: BTreeMap::new(),
             exit: None,
+            has_exited: false,
+            job_id: None,
+            has_left_processes: false,
             death_signal,
             seen: BTreeSet::from([command.pid]),
             killed: Some(ProcessNames::default()),
@@ -210,6 +241,12 @@ impl CommandRun {
         self.policy.is_late()
     }
 
+    /// Returns the job's id if the run has ended without a stop or a kill, and has left processes
+    /// that its lock would fence.
+    pub(super) fn job_to_free(&self) -> Option<u128> {
+        self.job_id.filter(|_| self.has_exited && self.has_left_processes)
+    }
+
     /// Whether a signal from the process `sender` is only the run's own reaction to being stopped.
     /// Apache, for example, sends TERM to its process group, which on a terminal includes
     /// `distdbctl`.
@@ -222,6 +259,7 @@ impl CommandRun {
     /// Applies an instruction. Most take effect only at the next [`Self::advance`].
     pub(crate) fn instruct(&mut self, instruction: RunInstruction) {
         let now = BootClockInstant::now();
+        self.note_exit();
         match instruction {
             RunInstruction::Until(deadlines) => self.policy.on_lease_deadlines(deadlines),
             // Once the command has been reaped, its pid may belong to another process.
@@ -237,6 +275,7 @@ impl CommandRun {
                 self.policy.begin_stop(now, Some(kill_at));
             }
             RunInstruction::CommandEndSeen => self.policy.on_command_end_seen(),
+            RunInstruction::MayFree(job_id) => self.job_id = Some(job_id),
             RunInstruction::EndLeftovers => self.policy.forbid_leftovers(),
             RunInstruction::Begin => self.may_begin = true,
         }
@@ -280,6 +319,7 @@ impl CommandRun {
 
     /// Kills the command and all its descendants, and waits a short time until they are gone.
     pub(super) fn kill(&self) {
+        descendants::pause(ProcessTree::read(&self.bystanders).pids());
         self.kill_command();
         descendants::kill_except(&self.bystanders);
     }
@@ -295,7 +335,7 @@ impl CommandRun {
             // If this process is PID 1, it has already adopted the detached daemons.
             let is_detached = process.parent.is_none() && process.pid != self.command.pid;
             if is_detached || spares_sessions && self.policy.is_daemon(process) {
-                self.bystanders.push(process.pid);
+                self.bystanders.insert(process.pid);
             }
         }
         // Adopt the hook's children if they are orphaned from now on, so that they can be stopped.
@@ -314,6 +354,7 @@ impl CommandRun {
             }
             let now = BootClockInstant::now();
             let facts = self.policy.needed_facts(now);
+            self.spare_daemons();
             let is_only_waiting = facts != NeededFacts::Nothing && !self.policy.is_ending();
             if is_only_waiting && now < self.rests_until {
                 return Some(self.rests_until);
@@ -326,21 +367,53 @@ impl CommandRun {
                 return None;
             }
             match self.policy.next_step(now, tree.processes()) {
-                StopStep::SignalCommand(signal) => self.send_stop_signal(signal),
+                StopStep::SignalCommand(signal) => self.send_stop_signal(signal, notify),
                 StopStep::SignalDescendants(deliveries) => {
-                    self.deliver(&deliveries, &tree);
+                    self.deliver(&deliveries, &tree, notify);
                     return Some(now);
                 }
-                StopStep::Notify(notice) => self.report(notice, notify),
+                StopStep::Notify(notice) => self.report(notice, &tree, notify),
                 StopStep::Kill(until) => {
+                    descendants::pause(tree.pids());
                     self.kill_command();
                     let kill = SignalNumber::from(Signal::SIGKILL);
-                    self.deliver(&tree.pids().map(|pid| (pid, kill)).collect(), &tree);
+                    self.deliver(&tree.pids().map(|pid| (pid, kill)).collect(), &tree, notify);
                     return Some(until);
                 }
-                StopStep::Leave => return None,
-                StopStep::Wait(until) => return Some(until),
+                StopStep::Leave => {
+                    let is_fenced = |process| !self.policy.is_daemon(process);
+                    self.has_left_processes = tree.processes().iter().any(is_fenced);
+                    return None;
+                }
+                StopStep::Wait(until) => {
+                    self.hold_pipes(&tree);
+                    return Some(until);
+                }
             }
+        }
+    }
+
+    /// Adds the processes to `bystanders` that a stop must spare.
+    fn spare_daemons(&mut self) {
+        let list = || ProcessTree::read(&self.bystanders).with_roles().processes().to_vec();
+        let sessions = self.policy.choose_daemons(list);
+        self.bystanders.extend(&sessions);
+        self.daemon_sessions.extend(sessions);
+        // Beside another hook, an orphan that no listing of this run has shown may be the other's.
+        if self.policy.is_ending() && commands().keys().any(|pid| *pid != self.command.pid) {
+            let tree = ProcessTree::read(&self.bystanders);
+            let orphans = tree.processes().iter().filter(|process| process.parent.is_none());
+            let unknown = orphans.map(|orphan| orphan.pid).filter(|pid| !self.seen.contains(pid));
+            self.bystanders.extend(unknown);
+        }
+    }
+
+    /// Opens the write ends of the pipes that the policy holds, and closes the others.
+    fn hold_pipes(&mut self, tree: &ProcessTree) {
+        let mut before = std::mem::take(&mut self.held_pipes);
+        for pipe in self.policy.held_pipes() {
+            let write_end = before.remove(pipe).or_else(|| tree.open_write_end(pipe));
+            self.held_pipes.extend(write_end.map(|file| (pipe.to_owned(), file)));
         }
     }
 
@@ -351,9 +424,11 @@ impl CommandRun {
         let tree = match facts {
             NeededFacts::Nothing => ProcessTree::default(),
             NeededFacts::Processes => ProcessTree::read(&self.bystanders),
-            NeededFacts::ShellsAndPipes => {
-                ProcessTree::read(&self.bystanders).with_shells_and_pipes(until)?
+            NeededFacts::Inputs => {
+                ProcessTree::read(&self.bystanders).with_inputs(&self.inherited_files, until)?
             }
+            NeededFacts::ShellsAndPipes => ProcessTree::read(&self.bystanders)
+                .with_shells_and_pipes(&self.inherited_files, until)?,
         };
         let now = BootClockInstant::now();
         self.rests_until = now + ((now - began_at) * REST_FACTOR).min(REST_MAX);
@@ -364,30 +439,41 @@ impl CommandRun {
     }
 
     /// Sends the signal with which a stop begins. The command has not been reaped yet.
-    fn send_stop_signal(&mut self, signal: ForwardedSignal) {
+    fn send_stop_signal(
+        &mut self,
+        signal: ForwardedSignal,
+        notify: &mut impl FnMut(StopNotice, String),
+    ) {
         let command = self.command.pid;
         // This listing has no deadline, so that KILL never comes without this signal.
         let never = KillDeadlines::never().kill_at;
-        if signal.reach != SignalReach::ThroughShells || !tree::may_pass_on_stop(command) {
+        if signal.reach == SignalReach::Group {
             // Note the processes while they still run, for `is_echo_of_stop`.
             self.list(NeededFacts::Processes, never);
             return signal.send(command, true);
         }
-        // Pause the shell while its children are listed. A child that it started afterwards would
+        // Pause a shell while its children are listed. A child that it started afterwards would
         // miss the signal, and delay the trap.
-        SignalNumber::from(Signal::SIGSTOP).send_to(command);
+        if signal.reach == SignalReach::ThroughShells && tree::may_pass_on_stop(command) {
+            descendants::pause([command]);
+        }
         let tree = self.list(NeededFacts::ShellsAndPipes, never).expect("it has no deadline");
-        let now = BootClockInstant::now();
-        let deliveries = self.policy.recipients(now, signal.signal, tree.processes());
-        self.deliver(&deliveries, &tree);
+        let deliveries = self.policy.recipients(BootClockInstant::now(), signal, tree.processes());
+        self.deliver(&deliveries, &tree, notify);
     }
 
-    /// Sends signals to processes of `tree`, and notes which of them count as killed.
-    fn deliver(&mut self, deliveries: &Deliveries, tree: &ProcessTree) {
+    /// Sends signals to processes of `tree`, and notes or reports which of them count as killed.
+    fn deliver(
+        &mut self,
+        deliveries: &Deliveries,
+        tree: &ProcessTree,
+        notify: &mut impl FnMut(StopNotice, String),
+    ) {
+        self.hold_pipes(tree);
         let mut reached = Vec::new();
         for (pid, signal) in deliveries {
             if signal.send_to(*pid) {
-                reached.push(*pid);
+                reached.push((*pid, *signal));
             } else if *signal == Signal::SIGKILL && getpgid(Some(*pid)).is_ok() {
                 self.killed = None;
             }
@@ -396,9 +482,14 @@ impl CommandRun {
         for (pid, _) in deliveries.iter().filter(|(_, signal)| *signal != Signal::SIGKILL) {
             SignalNumber::from(Signal::SIGCONT).send_to(*pid);
         }
-        if let Some(killed) = self.killed.as_mut().filter(|_| self.policy.kill_reason().is_some()) {
-            let mut names = tree.names().by_pid;
-            killed.by_pid.extend(reached.iter().filter_map(|pid| names.remove_entry(pid)));
+        let is_killing = self.policy.kill_reason().is_some();
+        reached.retain(|(_, signal)| is_killing || *signal == Signal::SIGKILL);
+        let reached: BTreeSet<_> = reached.into_iter().map(|(pid, _)| pid).collect();
+        let names = tree.names(|process| reached.contains(&process.pid));
+        if let Some(readers) = names.describe().filter(|_| !is_killing && !reached.is_empty()) {
+            notify(StopNotice::Killed(KillReason::UnfinishedInput), readers);
+        } else if let Some(killed) = &mut self.killed {
+            killed.by_pid.extend(names.by_pid);
         }
     }
 
@@ -416,14 +507,16 @@ impl CommandRun {
 
     /// Calls `notify` with `notice` and the names and pids of the processes that the run waits for.
     /// Does nothing if they have all ended meanwhile.
-    fn report(&mut self, notice: StopNotice, notify: &mut impl FnMut(StopNotice, String)) {
-        let tree = ProcessTree::read(&self.bystanders);
-        let mut names = tree.names();
-        if notice == StopNotice::SlowJob {
-            for daemon in tree.processes().iter().filter(|process| self.policy.is_daemon(process)) {
-                names.by_pid.remove(&daemon.pid);
-            }
-        }
+    fn report(
+        &mut self,
+        notice: StopNotice,
+        tree: &ProcessTree,
+        notify: &mut impl FnMut(StopNotice, String),
+    ) {
+        // While the command runs, a step may need no listing.
+        let listed = tree.is_empty().then(|| ProcessTree::read(&self.bystanders));
+        let is_named = |process: &_| self.policy.is_named_in(notice, process);
+        let names = listed.as_ref().unwrap_or(tree).names(is_named);
         let Some(names) = names.describe() else { return };
         if notice == StopNotice::Survivors {
             self.killed = None;
@@ -431,18 +524,31 @@ impl CommandRun {
         notify(notice, names);
     }
 
-    /// Reaps all child processes that have ended. If the user's command is among them, records its
-    /// exit code. Returns whether any child was reaped.
+    /// Reaps all child processes that have ended. Returns whether there was any.
     fn reap(&mut self) -> bool {
         let mut has_reaped = false;
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             has_reaped = true;
-            if pid.as_raw_pid() == self.command.pid.as_raw() && self.exit.is_none() {
-                self.exit = Some(CliExitCode::of_child(ExitStatus::from_raw(status.as_raw())));
-                self.death_signal = None;
-                self.policy.on_command_ended(BootClockInstant::now());
+            if let Some(slot) = commands().get_mut(&Pid::from_raw(pid.as_raw_pid())) {
+                slot.get_or_insert(ExitStatus::from_raw(status.as_raw()));
             }
         }
+        self.note_exit();
         has_reaped
     }
+
+    /// Records the command's exit code, if any run of this process has reaped the command.
+    fn note_exit(&mut self) {
+        let status = commands().get(&self.command.pid).copied().flatten();
+        let Some(status) = status.filter(|_| self.exit.is_none()) else { return };
+        commands().remove(&self.command.pid);
+        self.exit = Some(CliExitCode::of_child(status));
+        self.has_exited = status.code().is_some();
+        self.death_signal = None;
+        self.policy.on_command_ended(BootClockInstant::now());
+    }
+}
+
+fn commands() -> MutexGuard<'static, BTreeMap<Pid, Option<ExitStatus>>> {
+    COMMANDS.lock().expect("no holder panics")
 }

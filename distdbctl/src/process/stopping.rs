@@ -10,44 +10,52 @@
 //!
 //! 1. **A stop begins with one signal:** the user's, or else TERM. It goes to the command. A shell
 //!    runs its trap only after its foreground child has ended, so each shell that gets the signal
-//!    has it sent to its children, too, also if make or sudo forwards it to that shell. With `--stop-signal`, that signal goes to the command alone
-//!    instead. A terminal's signals are never translated.
+//!    has it sent to its children, too, also if make or sudo forwards it to that shell. In a job,
+//!    it also reaches a trap behind any launcher. With `--stop-signal`, that signal goes to the
+//!    command alone instead. A terminal's signals are never translated.
 //! 2. **A stop travels downwards.** Once the command has ended, each orphan that has not had TERM
 //!    gets it, as in rule 1. So a master process can stop its own workers.
 //! 3. **A pipe's reader is spared** until its writers in the run have been gone for 2 s, so a logger
 //!    outlives the cleanup that it logs. If only orphans still write to it, or to a
 //!    shell's `$(...)`, they get TERM at once.
-//! 4. **A run ends with its last process.** In a stop, KILL comes only at a deadline: that of the
+//! 4. **A reader of data sees no end of input** when its writer is stopped, because the pipe is
+//!    held open. It gets TERM as in rule 3, and KILL 10 s later. A pipe that is a writer's stderr is
+//!    a log, and ends, because sed and gzip flush only then.
+//! 5. **A stop spares a job's daemons,** which are chosen before its first signal.
+//! 6. **A stopped run ends with its last process.** KILL comes only at a deadline: that of the
 //!    lease, of `--kill-after` or of `--command-timeout`. Without one, it comes a minute after the
 //!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too. A
 //!    process that survives KILL is waited for.
-//! 5. **If the command ends without a stop,** [`LeftoverRule`] says what happens to the leftovers. A
+//! 7. **If the command ends without a stop,** [`LeftoverRule`] says what happens to the leftovers. A
 //!    stop that begins meanwhile takes over.
-//! 6. **Nobody waits in silence.** A slow end is reported, with the processes that it waits for.
+//! 8. **Nobody waits in silence.** A slow end is reported, with the processes that it waits for.
 //!
 //! # Properties
 //!
-//! The seeded tests beside this module check these with model processes, and the integration tests
-//! with real ones.
+//! The same program without distdb decides what is right, so `make services` runs real jobs both
+//! ways. The seeded tests check these properties with model processes and with real ones:
 //!
 //! - No process gets TERM twice, unless the user sends it twice.
-//! - No process gets a signal while its parent runs, unless that parent is a shell that has had one.
+//! - No process gets a signal while its parent runs, unless that parent is a shell that has had one,
+//!   the process is a job's shell with a trap, or it reads a held pipe.
 //! - A shell's trap runs, unless a process that has had the signal ignores it.
-//! - A job that nobody stops gets no signal, and lasts until only daemons are left.
-//! - No process is killed earlier than rules 4 and 5 say, and none later.
-//! - A run that is being ended lasts as long as any of its processes.
+//! - No reader of data outlives a stopped writer without its pipe being held.
+//! - A job that nobody stops gets no signal, and lasts until its output is read.
+//! - No process is killed earlier than rules 4, 6 and 7 say, and none later.
+//! - A run that is being ended lasts as long as any of its processes, except a job's daemons.
 //!
 //! # Not done
 //!
+//! The manual's page on processes lists what users can meet. Beyond that:
+//!
 //! - A child that a nested shell forks between the listing and the signal does not get the signal
 //!   until it is an orphan. Only the command itself is paused for the listing.
-//! - TERM that another process has sent, such as systemd or a launcher, is not known here. So the
-//!   child of a shell whose trap forwards TERM gets it twice, unless `--stop-signal` is given.
-//! - A spared reader takes the end of its input for the end of the data, as after any failure of
-//!   its writer. A logger can't be told from an uploader.
 //! - A stop ignores the signals that the run sends to its own group, but only if the sender is
 //!   listed. One that lives for a moment, such as /bin/kill, looks like the user.
 
+pub(super) mod graph;
+mod held_pipes;
+mod job;
 #[cfg(test)]
 mod model;
 pub(crate) mod notices;
@@ -55,7 +63,8 @@ pub(super) mod recipients;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -65,7 +74,9 @@ use serde::{Deserialize, Serialize};
 use crate::process::boottime::BootClockInstant;
 use crate::process::forward::ForwardedSignal;
 use crate::process::signal_number::SignalNumber;
-use crate::process::stopping::recipients::{Deliveries, PIPE_DRAIN_TIME, Process, Recipients};
+use crate::process::stopping::graph::{Input, Process};
+use crate::process::stopping::job::{JobEnd, LOOK_PAUSE};
+use crate::process::stopping::recipients::{Deliveries, PIPE_DRAIN_TIME, Recipients};
 
 /// The time between TERM and KILL under [`LeftoverRule::End`].
 pub(super) const LEFTOVER_KILL_AFTER: Duration = Duration::from_secs(1);
@@ -111,7 +122,7 @@ pub(crate) enum CommandKind {
 impl CommandKind {
     fn leftover_rule(self) -> LeftoverRule {
         match self {
-            Self::Job => LeftoverRule::AwaitSession,
+            Self::Job => LeftoverRule::AwaitReaders,
             Self::Leader | Self::Registered | Self::HealthCheck => LeftoverRule::End,
             Self::Restartable | Self::Hook => LeftoverRule::Leave,
         }
@@ -121,10 +132,10 @@ impl CommandKind {
 /// What happens to the leftovers of a command that has ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeftoverRule {
-    /// They are part of the work, like gzip in `tee >(gzip >dump.gz)`, and are waited for without a
-    /// limit. Daemons keep running.
-    AwaitSession,
-    /// They get TERM as in rules 2 and 3, and KILL a second later.
+    /// Those that read the rest of its output, like gzip in `tee >(gzip >dump.gz)`, are waited for
+    /// without a limit. The others keep running.
+    AwaitReaders,
+    /// They get TERM as in rules 2 to 4, and KILL a second later.
     End,
     /// They keep running, like a server that a hook has started.
     Leave,
@@ -164,6 +175,8 @@ pub(crate) struct UserStopRequest {
 pub(super) enum NeededFacts {
     Nothing,
     Processes,
+    /// Also the [`Input`] of each process.
+    Inputs,
     /// Also which processes are shells, and which pipes connect them. That takes longer to read.
     ShellsAndPipes,
 }
@@ -195,6 +208,8 @@ pub(crate) enum KillReason {
     /// A stop without a deadline has waited for [`ORPHAN_WAIT_MAX`].
     OrphanWaitOver,
     SecondInterrupt,
+    /// The reader of a held pipe has outlived TERM.
+    UnfinishedInput,
     /// The command has ended by itself, and its leftovers may not stay.
     Leftovers,
 }
@@ -207,11 +222,13 @@ pub(crate) enum StopNotice {
     SlowCommand { is_quit: bool },
     /// The command has ended, and the stop waits for its leftovers.
     SlowLeftovers,
-    /// A job's command has ended by itself, and processes in its session still run.
+    /// A job's command has ended by itself, and its output is still being read.
     SlowJob,
+    /// A job ends although processes read a pipe that one of its leftovers keeps open.
+    ReadersLeft,
     /// Processes have survived KILL.
     Survivors,
-    /// The run is over, and `distdbctl` has killed processes of it.
+    /// `distdbctl` has killed processes of the run.
     Killed(KillReason),
 }
 
@@ -232,6 +249,8 @@ pub(super) struct StopPolicy {
     recipients: Recipients,
     leftover_rule: LeftoverRule,
     leftovers: LeftoverPhase,
+    job_end: JobEnd,
+    has_chosen_daemons: bool,
     /// When the run first got KILL, and why.
     killed: Option<(BootClockInstant, KillReason)>,
     /// The notices about processes that outlive the command or KILL. Each is given only once.
@@ -308,9 +327,11 @@ impl StopPolicy {
             is_late: false,
             command_ended_at: None,
             stop: None,
-            recipients: Recipients::new(command),
+            recipients: Recipients::new(command, kind == CommandKind::Job),
             leftover_rule: kind.leftover_rule(),
             leftovers,
+            job_end: JobEnd::default(),
+            has_chosen_daemons: false,
             killed: None,
             notified: Vec::new(),
         }
@@ -334,6 +355,36 @@ impl StopPolicy {
     /// Whether the process has left the command's session.
     pub(super) fn is_daemon(&self, process: &Process) -> bool {
         process.session.is_some_and(|session| !self.sessions.contains(&session))
+    }
+
+    /// Whether `notice` names the process.
+    pub(super) fn is_named_in(&self, notice: StopNotice, process: &Process) -> bool {
+        match notice {
+            StopNotice::SlowJob => self.job_end.readers.contains(&process.pid),
+            StopNotice::ReadersLeft => {
+                process.input == Input::PipeWithWriter && !self.is_daemon(process)
+            }
+            StopNotice::SlowCommand { .. }
+            | StopNotice::SlowLeftovers
+            | StopNotice::Survivors
+            | StopNotice::Killed(_) => true,
+        }
+    }
+
+    /// Once, at the beginning of a job's stop, returns the sessions that the stop spares (rule 5).
+    /// `list` returns the run with the roles of its processes. Leave these sessions out of all later
+    /// listings.
+    pub(super) fn choose_daemons(&mut self, list: impl FnOnce() -> Vec<Process>) -> BTreeSet<Pid> {
+        if self.kind != CommandKind::Job || self.stop.is_none() || self.has_chosen_daemons {
+            return BTreeSet::new();
+        }
+        self.has_chosen_daemons = true;
+        job::daemon_sessions(&list(), self.sessions)
+    }
+
+    /// The pipes whose write end must be open before the signals of the latest step are sent.
+    pub(super) fn held_pipes(&self) -> impl Iterator<Item = &Path> {
+        self.recipients.held.pipes()
     }
 
     /// Whether the run was stopped because its lease was not renewed in time.
@@ -377,6 +428,9 @@ impl StopPolicy {
     /// Begins a stop on distdbctl's own initiative. `kill_at` is its deadline for SIGKILL, if any.
     pub(super) fn begin_stop(&mut self, now: BootClockInstant, kill_at: Option<BootClockInstant>) {
         let own = self.own_stop_signal();
+        if let Some(kill_at) = kill_at {
+            self.recipients.held.hurry(kill_at - now);
+        }
         let stop = self.stop.get_or_insert_with(|| Stop::new(now, false));
         stop.kill_at = stop.kill_at.into_iter().chain(kill_at).min();
         if stop.own_signal == OwnSignal::Unsent {
@@ -405,7 +459,7 @@ impl StopPolicy {
     pub(super) fn recipients(
         &mut self,
         now: BootClockInstant,
-        signal: SignalNumber,
+        signal: ForwardedSignal,
         run: &[Process],
     ) -> Deliveries {
         self.recipients.of_stop_signal(now, signal, run)
@@ -420,6 +474,7 @@ impl StopPolicy {
     pub(super) fn needed_facts(&mut self, now: BootClockInstant) -> NeededFacts {
         if now >= self.lease.term_at.min(self.lease.kill_at) && !self.is_late {
             self.is_late = true;
+            self.recipients.held.hurry(self.lease.kill_at - now);
             self.begin_stop(now, None);
         }
         let has_ended = self.command_ended_at.is_some();
@@ -427,6 +482,8 @@ impl StopPolicy {
             NeededFacts::Processes
         } else if self.recipients.has_pending() || has_ended && self.is_ending() {
             NeededFacts::ShellsAndPipes
+        } else if has_ended && self.leftover_rule == LeftoverRule::AwaitReaders {
+            NeededFacts::Inputs
         } else if has_ended {
             NeededFacts::Processes
         } else {
@@ -458,7 +515,7 @@ impl StopPolicy {
         self.stop_signal.map_or(default, ForwardedSignal::to_command)
     }
 
-    /// When the run is killed unless something changes, and why (rules 4 and 5).
+    /// When the run is killed unless something changes, and why (rules 6 and 7).
     fn next_kill(&self, now: BootClockInstant) -> (BootClockInstant, KillReason) {
         let earlier = match (&self.stop, self.leftovers) {
             _ if self.killed.is_some() => self.killed,
@@ -470,7 +527,7 @@ impl StopPolicy {
             // lease's deadline. Whatever runs `register`, such as systemd or `exec --restart`, has
             // its own limit.
             (Some(_), _) if self.is_late || self.kind == CommandKind::Registered => None,
-            // A job's leftovers may have run for hours when the stop begins.
+            // The readers of a job's output may have run for hours when the stop begins.
             (Some(stop), _) => self
                 .command_ended_at
                 .map(|at| (at.max(stop.began_at) + ORPHAN_WAIT_MAX, KillReason::OrphanWaitOver)),
@@ -481,7 +538,7 @@ impl StopPolicy {
         earlier.filter(|(at, _)| *at < self.lease.kill_at).unwrap_or(of_lease)
     }
 
-    /// Returns the next step of a run whose deadline has passed (rules 4 and 6).
+    /// Returns the next step of a run whose deadline has passed (rules 6 and 8).
     fn kill(&mut self, now: BootClockInstant, reason: KillReason) -> StopStep {
         let (killed_at, _) = *self.killed.get_or_insert((now, reason));
         if now >= killed_at + SURVIVORS_AFTER {
@@ -496,7 +553,7 @@ impl StopPolicy {
         StopStep::Kill(next_scan(now, killed_at))
     }
 
-    /// Returns the next step of a stop while the command still runs (rules 1, 3 and 6).
+    /// Returns the next step of a stop while the command still runs (rules 1, 3, 4 and 8).
     fn stop_command(&mut self, now: BootClockInstant, run: &[Process]) -> StopStep {
         let stop = self.stop.as_mut().expect("a stop is under way");
         if let Some(signal) = stop.unsent.pop_front() {
@@ -513,7 +570,7 @@ impl StopPolicy {
         self.signal_those_due(now, run).unwrap_or(StopStep::Wait(wake_at.min(scan_at)))
     }
 
-    /// Returns the next step of a stop after the command has ended (rules 2, 3 and 6).
+    /// Returns the next step of a stop after the command has ended (rules 2 to 4, and 8).
     fn stop_orphans(
         &mut self,
         now: BootClockInstant,
@@ -530,7 +587,7 @@ impl StopPolicy {
         StopStep::Wait(next_scan(now, since))
     }
 
-    /// Returns the next step after the command has ended by itself, without a stop (rule 5).
+    /// Returns the next step after the command has ended by itself, without a stop (rule 7).
     fn handle_leftovers(
         &mut self,
         now: BootClockInstant,
@@ -540,18 +597,9 @@ impl StopPolicy {
         if self.leftovers == LeftoverPhase::Unconfirmed {
             return StopStep::Wait(self.lease.kill_at);
         }
-        let wait = StopStep::Wait(next_scan(now, ended_at));
         match self.leftover_rule {
             LeftoverRule::Leave => StopStep::Leave,
-            LeftoverRule::AwaitSession => {
-                if !run.is_empty() && run.iter().all(|process| self.is_daemon(process)) {
-                    StopStep::Leave
-                } else if now >= ended_at + SLOW_JOB_AFTER && self.note_once(StopNotice::SlowJob) {
-                    StopStep::Notify(StopNotice::SlowJob)
-                } else {
-                    wait
-                }
-            }
+            LeftoverRule::AwaitReaders => self.await_readers(now, ended_at, run),
             LeftoverRule::End => {
                 let step = self.signal_those_due(now, run);
                 if self.leftovers == LeftoverPhase::Confirmed {
@@ -559,8 +607,31 @@ impl StopPolicy {
                         if self.recipients.spares_any() { PIPE_DRAIN_TIME } else { Duration::ZERO };
                     self.leftovers = LeftoverPhase::EndingBy(now + drain + LEFTOVER_KILL_AFTER);
                 }
-                step.unwrap_or(wait)
+                step.unwrap_or(StopStep::Wait(next_scan(now, ended_at)))
             }
+        }
+    }
+
+    /// Returns the next step of a job whose command has ended by itself.
+    fn await_readers(
+        &mut self,
+        now: BootClockInstant,
+        ended_at: BootClockInstant,
+        run: &[Process],
+    ) -> StopStep {
+        let leftovers: Vec<_> = run.iter().filter(|process| !self.is_daemon(process)).collect();
+        let has_only_daemons = leftovers.is_empty() && !run.is_empty();
+        if has_only_daemons || self.job_end.look(now, &leftovers) {
+            let notice = StopNotice::ReadersLeft;
+            let has_readers = leftovers.iter().any(|process| self.is_named_in(notice, process));
+            let is_due = has_readers && self.note_once(notice);
+            if is_due { StopStep::Notify(notice) } else { StopStep::Leave }
+        } else if self.job_end.readers.is_empty() {
+            StopStep::Wait(now + LOOK_PAUSE)
+        } else if now >= ended_at + SLOW_JOB_AFTER && self.note_once(StopNotice::SlowJob) {
+            StopStep::Notify(StopNotice::SlowJob)
+        } else {
+            StopStep::Wait(next_scan(now, ended_at))
         }
     }
 

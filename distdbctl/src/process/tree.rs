@@ -8,9 +8,7 @@
 //!   around, and those that are neither our children nor in a process group that our child leads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fs;
-use std::io::ErrorKind;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -21,7 +19,9 @@ use rustix::process::PidfdFlags;
 
 use crate::helper_processes;
 use crate::process::boottime::BootClockInstant;
-use crate::process::stopping::recipients::{Process, Role};
+use crate::process::descriptors::{self, Descriptor};
+use crate::process::helper::ended_guard;
+use crate::process::stopping::graph::{Input, Process, Role, SignalMask};
 
 /// The programs that run a trap only after their foreground child has ended.
 const SHELLS: &[&str] = &[
@@ -31,10 +31,6 @@ const SHELLS: &[&str] = &[
 
 /// The programs that forward TERM to their children, and then wait for them.
 const RELAYS: &[&str] = &["make", "gmake", "runuser", "su", "sudo", "tini"];
-
-/// How many file descriptors of a process are searched for pipes. Shells put their pipes below this
-/// number, and a server may have a million sockets.
-const DESCRIPTORS_MAX: usize = 256;
 
 /// The highest pid that Linux can be configured to use.
 const PID_MAX: i32 = 1 << 22;
@@ -61,6 +57,8 @@ pub(super) struct ProcessTree {
     entries: Vec<ProcEntry>,
     /// Whether this process has a child although the listing has found none.
     has_unseen: bool,
+    /// For each pipe that the run has created, a descriptor through which it can be opened.
+    pipes: BTreeMap<PathBuf, Descriptor>,
 }
 
 /// A process as /proc shows it. In a PID namespace without its own /proc, its pids differ from
@@ -71,12 +69,16 @@ struct ProcEntry {
     parent: Pid,
     name: String,
     is_zombie: bool,
+    is_runnable: bool,
+    ignores: SignalMask,
+    catches: SignalMask,
 }
 
 impl ProcessTree {
-    /// Lists the descendants of this process. It omits `bystanders` and distdbctl's own helper
-    /// processes, each with its descendants. If this process has no children, /proc is not read.
-    pub(super) fn read(bystanders: &[Pid]) -> Self {
+    /// Lists the descendants of this process. It omits `bystanders`, the sessions that they lead or
+    /// have led, and distdbctl's own helper processes, each with its descendants. If this process
+    /// has no children, /proc is not read.
+    pub(super) fn read(bystanders: &BTreeSet<Pid>) -> Self {
         let mut tree = Self::default();
         if !has_children() {
             return tree;
@@ -91,66 +93,110 @@ impl ProcessTree {
         while let Some((parent_in_proc, parent)) = parents.pop_front() {
             for entry in children.remove(&parent_in_proc).unwrap_or_default() {
                 let Some(pid) = local_pid(entry.pid, depth) else { continue };
-                let is_spared = bystanders.contains(&pid) || helpers.contains(&pid);
-                if is_spared || entry.is_zombie && parent.is_some() {
+                let session = getsid(Some(pid)).ok();
+                let is_bystander = bystanders.contains(&pid)
+                    || session.is_some_and(|session| bystanders.contains(&session));
+                if is_bystander || helpers.contains(&pid) || entry.is_zombie && parent.is_some() {
+                    continue;
+                }
+                // The guard of a nested job that has ended only stands in for init.
+                if entry.name.as_bytes() == ended_guard::NAME.to_bytes() {
+                    parents.push_back((entry.pid, parent));
                     continue;
                 }
                 parents.push_back((entry.pid, Some(pid)));
-                let session = getsid(Some(pid)).ok();
-                tree.processes.push(Process { session, ..Process::new(pid, parent) });
+                let ProcEntry { is_runnable, ignores, catches, .. } = entry;
+                let process = Process::new(pid, parent);
+                tree.processes.push(Process { session, is_runnable, ignores, catches, ..process });
                 tree.entries.push(entry);
             }
         }
         tree
     }
 
-    /// Finds out which processes are shells, and which pipes connect them. Returns `None` if that
-    /// is not done by `until`.
-    pub(super) fn with_shells_and_pipes(mut self, until: BootClockInstant) -> Option<Self> {
-        let has_time = || (BootClockInstant::now() < until).then_some(());
-        let callers_pipe = stdin_pipe("self");
-        let mut pipes_by_parent = BTreeMap::<_, BTreeSet<_>>::new();
+    /// Finds out which processes are shells, or forward signals.
+    pub(super) fn with_roles(mut self) -> Self {
         for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
-            has_time()?;
             process.role = role_of(entry.pid);
-            if process.role == Role::Shell {
-                // A substitution's pipe has no name, and stdin is covered by `reads`.
-                let is_awaited = |link: &Path, pipe: &Path| {
-                    !link.ends_with("0")
-                        && pipe.as_os_str().as_encoded_bytes().starts_with(b"pipe:")
-                };
-                process.awaits = open_files(entry.pid, READ_ONLY, is_awaited).unwrap_or_default();
-            }
-            process.reads = stdin_pipe(&entry.pid.to_string());
-            process.reads.take_if(|pipe| Some(&*pipe) == callers_pipe.as_ref());
-            pipes_by_parent.entry(process.parent).or_default().extend(process.reads.clone());
         }
-        let awaited = self.processes.iter().flat_map(|process| &process.awaits);
-        let pipes: BTreeSet<_> =
-            pipes_by_parent.values().flatten().chain(awaited).cloned().collect();
-        if pipes.is_empty() {
-            return Some(self);
-        }
+        self
+    }
+
+    /// Finds out the [`Input`] of each process. Returns `None` if that is not done by `until`.
+    pub(super) fn with_inputs(
+        mut self,
+        inherited: &BTreeSet<PathBuf>,
+        until: BootClockInstant,
+    ) -> Option<Self> {
         for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
-            has_time()?;
-            // The descriptors of a process such as sudo can't be read. Assume that it writes to its
-            // neighbours, as in `sudo server | logger`.
-            let neighbours = || {
-                let parents = [process.parent, Some(process.pid)];
-                parents
-                    .iter()
-                    .filter_map(|pid| pipes_by_parent.get(pid))
-                    .flatten()
-                    .cloned()
-                    .collect()
-            };
-            if !entry.is_zombie {
-                // A FIFO that is open for reading, too, is a console, and never ends.
-                process.writes = open_files(entry.pid, WRITE_ONLY, |_, pipe| pipes.contains(pipe))
-                    .unwrap_or_else(neighbours);
+            check_time(until)?;
+            let Some(stdin) = Descriptor::of(entry.pid, 0) else { continue };
+            if inherited.contains(&stdin.file) {
+                process.input = Input::Inherited;
+                continue;
+            }
+            process.role = role_of(entry.pid);
+            // While a shell redirects its stdin for one command, it keeps the pipe elsewhere.
+            let mut pipes = awaited_pipes(process.role, entry.pid, inherited);
+            if stdin.is_pipe() && stdin.only_reads() {
+                process.input = Input::PipeWithWriter;
+                pipes.push(stdin);
+            }
+            if pipes.iter().any(Descriptor::has_lost_all_writers) {
+                process.input = Input::PipeWithoutWriter;
             }
         }
         Some(self)
+    }
+
+    /// Finds out which processes are shells, and which pipes connect them, except for the
+    /// `inherited` ones. Returns `None` if that is not done by `until`.
+    pub(super) fn with_shells_and_pipes(
+        mut self,
+        inherited: &BTreeSet<PathBuf>,
+        until: BootClockInstant,
+    ) -> Option<Self> {
+        let mut named_by_pid = BTreeMap::new();
+        let mut stdins_by_parent = BTreeMap::<_, BTreeSet<_>>::new();
+        for (process, entry) in self.processes.iter_mut().zip(&self.entries) {
+            check_time(until)?;
+            let command_line = read(&format!("/proc/{}/cmdline", entry.pid));
+            process.role = parse_role(&command_line);
+            let named = descriptors::named_in(&command_line);
+            let numbers = [0, 1].iter().chain(&named);
+            let mut pipes: Vec<_> =
+                numbers.filter_map(|number| Descriptor::of(entry.pid, *number)).collect();
+            pipes.retain(|pipe| !inherited.contains(&pipe.file) && pipe.is_pipe());
+            process.reads =
+                pipes.iter().find(|pipe| pipe.number == 0).map(|pipe| pipe.file.clone());
+            let awaited = awaited_pipes(process.role, entry.pid, inherited);
+            process.awaits = awaited.iter().map(|pipe| pipe.file.clone()).collect();
+            self.pipes
+                .extend(pipes.into_iter().chain(awaited).map(|pipe| (pipe.file.clone(), pipe)));
+            stdins_by_parent.entry(process.parent).or_default().extend(process.reads.clone());
+            named_by_pid.insert(entry.pid, named);
+        }
+        let listed = self.processes.iter_mut().zip(&self.entries);
+        for (process, entry) in listed.filter(|_| !self.pipes.is_empty()) {
+            check_time(until)?;
+            if let Some(mut open) = Descriptor::all_of(entry.pid) {
+                open.retain(|descriptor| self.pipes.contains_key(&descriptor.file));
+                add_pipes(process, &open, &named_by_pid[&entry.pid]);
+            } else if !entry.is_zombie {
+                // The descriptors of a process such as sudo can't be read. Assume that it writes to
+                // its neighbours, as in `sudo server | logger`.
+                let parents = [process.parent, Some(process.pid)];
+                let stdins = parents.iter().filter_map(|pid| stdins_by_parent.get(pid));
+                process.writes = stdins.flatten().cloned().collect();
+                process.outputs = process.writes.clone();
+            }
+        }
+        Some(self)
+    }
+
+    /// Opens the write end of a pipe that [`Self::with_shells_and_pipes`] has found.
+    pub(super) fn open_write_end(&self, pipe: &Path) -> Option<File> {
+        self.pipes.get(pipe)?.open_write_end()
     }
 
     /// Whether no descendant is left, not even one that /proc hides.
@@ -190,15 +236,16 @@ impl ProcessTree {
         named.filter(|(_, entry)| entry.name == "distdbctl").map(|(pid, _)| pid).collect()
     }
 
-    /// Returns the running processes with their names, for messages.
-    pub(super) fn names(&self) -> ProcessNames {
-        let running = self.pids().zip(&self.entries).filter(|(_, entry)| !entry.is_zombie);
+    /// Returns the running processes for which `is_named` holds, with their names, for messages.
+    pub(super) fn names(&self, is_named: impl Fn(&Process) -> bool) -> ProcessNames {
+        let listed = self.processes.iter().zip(&self.entries);
+        let running = listed.filter(|(process, entry)| !entry.is_zombie && is_named(process));
         // The helper processes of a nested `distdbctl` have the useless name "exe".
         let is_helper = |entry: &ProcEntry| {
             entry.name == "exe" && read(&format!("/proc/{}/cmdline", entry.pid)).contains("\0__")
         };
         let named = running.filter(|(_, entry)| !is_helper(entry));
-        let by_pid = named.map(|(pid, entry)| (pid, entry.name.clone())).collect();
+        let by_pid = named.map(|(process, entry)| (process.pid, entry.name.clone())).collect();
         ProcessNames { by_pid, has_unseen: self.has_unseen }
     }
 }
@@ -234,7 +281,37 @@ const HIDDEN: &str = "a process that /proc hides";
 /// Whether `pid`, as kill(2) takes it, may be a shell or a relay. That is so for any process if /proc
 /// belongs to another PID namespace.
 pub(super) fn may_pass_on_stop(pid: Pid) -> bool {
-    namespace_pids("self").len() > 1 || role_of(pid) != Role::Other
+    namespace_pids("self").len() > 1 || matches!(role_of(pid), Role::Shell | Role::Relay)
+}
+
+fn check_time(until: BootClockInstant) -> Option<()> {
+    (BootClockInstant::now() < until).then_some(())
+}
+
+/// For a shell, returns the pipes that it reads beside its stdin, such as that of a `$(...)`.
+fn awaited_pipes(role: Role, pid: Pid, inherited: &BTreeSet<PathBuf>) -> Vec<Descriptor> {
+    let open = if role == Role::Shell { Descriptor::all_of(pid) } else { None };
+    let mut pipes = open.unwrap_or_default();
+    pipes.retain(|pipe| pipe.number != 0 && pipe.is_pipe());
+    pipes.retain(|pipe| !inherited.contains(&pipe.file) && pipe.only_reads());
+    pipes
+}
+
+/// Notes how `process` uses the pipes that it has `open`. Its arguments name the descriptors `named`.
+fn add_pipes(process: &mut Process, open: &[Descriptor], named: &[i32]) {
+    for pipe in open {
+        let is_named = named.contains(&pipe.number) || !pipe.is_unnamed_pipe();
+        if pipe.only_writes() {
+            process.writes.push(pipe.file.clone());
+            if pipe.number == 2 {
+                process.stderr = Some(pipe.file.clone());
+            } else if pipe.number == 1 || is_named || process.role == Role::Shell {
+                process.outputs.push(pipe.file.clone());
+            }
+        } else if (pipe.number == 0 || is_named) && pipe.only_reads() {
+            process.inputs.push(pipe.file.clone());
+        }
+    }
 }
 
 /// The first argument of a process names its program, whereas a process that runs a script is named
@@ -251,6 +328,7 @@ fn parse_role(command_line: &str) -> Role {
     match program.trim_matches(is_decoration) {
         name if SHELLS.contains(&name) => Role::Shell,
         name if RELAYS.contains(&name) => Role::Relay,
+        "distdbctl" => Role::Wrapper,
         _ => Role::Other,
     }
 }
@@ -278,7 +356,7 @@ fn children_by_parent(finds_hidden: bool) -> BTreeMap<Pid, Vec<ProcEntry>> {
     if finds_hidden {
         let visible = entries.iter().map(|entry| entry.pid).collect();
         for (pid, parent) in hidden_children(&visible) {
-            entries.push(ProcEntry { pid, parent, name: HIDDEN.to_owned(), is_zombie: false });
+            entries.extend(parse_stat(&format!("{pid} ({HIDDEN}) S {parent}")));
         }
     }
     let mut children = BTreeMap::<_, Vec<_>>::new();
@@ -337,39 +415,6 @@ fn namespace_pids(process: &str) -> Vec<Pid> {
     parse_pids(status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default())
 }
 
-/// Returns the name of the pipe or FIFO that is the stdin of `process`.
-fn stdin_pipe(process: &str) -> Option<PathBuf> {
-    let link = format!("/proc/{process}/fd/0");
-    let is_pipe = fs::metadata(&link).ok()?.file_type().is_fifo();
-    fs::read_link(link).ok().filter(|_| is_pipe)
-}
-
-/// The permissions of a link in /proc/PID/fd show how the file was opened.
-const READ_ONLY: u32 = 0o400;
-const WRITE_ONLY: u32 = 0o200;
-
-/// Returns the files that the process has opened with exactly this `access`, and for which
-/// `is_wanted(link, file)`. `None` if its descriptors can't be read.
-fn open_files(
-    pid: Pid,
-    access: u32,
-    is_wanted: impl Fn(&Path, &Path) -> bool,
-) -> Option<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for link in fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().take(DESCRIPTORS_MAX) {
-        let file = match fs::read_link(link.path()) {
-            Ok(file) => file,
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
-            Err(_) => continue,
-        };
-        let has_access = |link: fs::Metadata| link.mode() & (READ_ONLY | WRITE_ONLY) == access;
-        if is_wanted(&link.path(), &file) && link.metadata().is_ok_and(has_access) {
-            files.push(file);
-        }
-    }
-    Some(files)
-}
-
 /// Reads a file of /proc; the result is empty if the process is gone. A process's name is cut after
 /// 15 bytes, so it need not be UTF-8.
 fn read(path: &str) -> String {
@@ -385,12 +430,20 @@ fn parse_pids(text: &str) -> Vec<Pid> {
 fn parse_stat(stat: &str) -> Option<ProcEntry> {
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace();
-    let state = fields.next()?;
-    let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-    // A process whose main thread has ended is shown as a zombie while its other threads run.
-    let is_zombie = state == "Z" && fields.nth(15) == Some("1");
-    Some(ProcEntry { pid: Pid::from_raw(pid.parse().ok()?), parent, name: name.into(), is_zombie })
+    let fields: Vec<_> = rest.split_whitespace().collect();
+    // The manual page numbers the fields from 1, and the state is the third.
+    let field = |number: usize| fields.get(number - 3).copied();
+    let mask = |number| SignalMask(field(number).and_then(|bits| bits.parse().ok()).unwrap_or(0));
+    Some(ProcEntry {
+        pid: Pid::from_raw(pid.parse().ok()?),
+        parent: Pid::from_raw(field(4)?.parse().ok()?),
+        name: name.into(),
+        // A process whose main thread has ended is shown as a zombie while its other threads run.
+        is_zombie: field(3)? == "Z" && field(20) == Some("1"),
+        is_runnable: matches!(field(3)?, "R" | "D"),
+        ignores: mask(33),
+        catches: mask(34),
+    })
 }
 
 #[cfg(test)]
@@ -402,11 +455,12 @@ mod tests {
         let tree = || ProcessTree {
             processes: vec![Process::new(getpid(), None)],
             entries: Vec::from_iter(parse_stat(&read("/proc/self/stat"))),
-            has_unseen: false,
+            ..ProcessTree::default()
         };
+        let search = |until| tree().with_shells_and_pipes(&BTreeSet::new(), until);
         let now = BootClockInstant::now();
-        assert!(tree().with_shells_and_pipes(now).is_none());
-        assert!(tree().with_shells_and_pipes(now + std::time::Duration::from_secs(600)).is_some());
+        assert!(search(now).is_none());
+        assert!(search(now + std::time::Duration::from_secs(600)).is_some());
     }
 
     #[test]

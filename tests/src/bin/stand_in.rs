@@ -13,15 +13,13 @@
 //! USR1 always makes it exit. It ignores HUP, so that a terminal's hangup removes no leftovers.
 
 use std::error::Error;
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::{self, Child, Command};
 use std::time::Duration;
 use std::{env, thread};
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use nix::sys::signal::{SigSet, kill};
 use nix::sys::signalfd::SignalFd;
@@ -55,6 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if reaction == "logger" {
         thread::spawn(|| {
             io::copy(&mut io::stdin(), &mut io::sink()).expect("stdin is a pipe");
+            log("end-of-input");
             exit_after(Duration::from_millis(300));
         });
     }
@@ -64,7 +63,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             exit();
         }
         let sender = received.ssi_pid;
-        log(&format!("signal {signal} {sender} {} {} {}", getppid(), is_cmd_running(), is_fed()?));
+        log(&format!("signal {signal} {sender} {} {} {}", getppid(), is_cmd_running(), writers()?));
         match reaction.as_str() {
             "ignore" | "unkillable" => {}
             "logger" => exit(),
@@ -89,13 +88,28 @@ fn is_cmd_running() -> bool {
     fs::read(format!("/proc/{pid}/environ")).is_ok_and(|variables| !variables.is_empty())
 }
 
-/// Whether stdin is a pipe that has a writer.
-fn is_fed() -> Result<bool, Box<dyn Error>> {
-    let stdin = io::stdin();
-    let is_pipe = File::from(stdin.as_fd().try_clone_to_owned()?).metadata()?.file_type().is_fifo();
-    // Without requested events, poll(2) reports only that the last writer is gone.
-    Ok(is_pipe
-        && poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::empty())], PollTimeout::ZERO)? == 0)
+/// If stdin is a pipe, returns the pids of the tree's processes that write to it, each before a
+/// space. distdb's own processes are not among them.
+fn writers() -> Result<String, Box<dyn Error>> {
+    if !fs::metadata("/proc/self/fd/0")?.file_type().is_fifo() {
+        return Ok(String::new());
+    }
+    let pipe = fs::read_link("/proc/self/fd/0")?;
+    let mark = format!("TREE={}\0", env::var("TREE")?);
+    let writes = |link: DirEntry| {
+        let is_writable = link.metadata().is_ok_and(|link| link.mode() & 0o200 != 0);
+        is_writable && fs::read_link(link.path()).is_ok_and(|file| file == pipe)
+    };
+    let mut pids = String::new();
+    for process in fs::read_dir("/proc")?.flatten() {
+        let variables = fs::read_to_string(process.path().join("environ")).unwrap_or_default();
+        let links = || fs::read_dir(process.path().join("fd")).into_iter().flatten().flatten();
+        let name = process.file_name().display().to_string();
+        if name.parse::<u32>().is_ok() && variables.contains(&mark) && links().any(writes) {
+            pids += &format!("{name} ");
+        }
+    }
+    Ok(pids)
 }
 
 fn terminate(children: &[Child]) -> Result<(), Box<dyn Error>> {

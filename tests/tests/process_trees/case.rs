@@ -186,6 +186,11 @@ impl Case {
         self.stop_signal.unwrap_or(if self.stop == Stop::Int { SIGINT } else { SIGTERM })
     }
 
+    /// Whether this is a job's stop, and not a kill.
+    pub(super) fn spares_daemons(&self) -> bool {
+        self.wrapper.runs_jobs() && !matches!(self.stop, Stop::KillHolder | Stop::KillGuard)
+    }
+
     /// Whether distdb must send no signal at all, as for a job or `exec` whose CMD ends by itself.
     pub(super) fn spares_leftovers(&self) -> bool {
         self.stop == Stop::CmdEnds && (self.wrapper == Wrapper::Exec || self.wrapper.runs_jobs())

@@ -25,6 +25,7 @@ pub(super) struct StandIn {
     pub(super) signals: Vec<LoggedSignal>,
     /// A stand-in that is gone without having logged its exit was killed.
     pub(super) has_logged_exit: bool,
+    pub(super) has_seen_end_of_input: bool,
     pub(super) gone_at: Option<Instant>,
 }
 
@@ -35,8 +36,8 @@ pub(super) struct LoggedSignal {
     /// The receiver's parent when it read the signal.
     pub(super) parent: Pid,
     pub(super) was_cmd_running: bool,
-    /// Whether the receiver's stdin was a pipe with a writer.
-    pub(super) was_fed: bool,
+    /// The processes of the tree that could write to the receiver's stdin.
+    pub(super) writers: Vec<Pid>,
     pub(super) seen_at: Instant,
 }
 
@@ -59,8 +60,8 @@ pub(super) struct Member {
     pub(super) parent: Option<Pid>,
     pub(super) is_shell: bool,
     pub(super) reads_pipe: bool,
-    /// Whether its session is neither the wrapper's, nor one that CMD has created.
-    pub(super) is_daemon: bool,
+    /// `None` if its session is the wrapper's, or one that CMD has created.
+    pub(super) other_session: Option<Pid>,
 }
 
 impl Member {
@@ -69,8 +70,7 @@ impl Member {
             parent: procfs::parent(pid),
             is_shell: procfs::is_shell(pid),
             reads_pipe: procfs::reads_pipe(pid),
-            is_daemon: procfs::session(pid)
-                .is_some_and(|session| ![wrapper, cmd].contains(&session)),
+            other_session: procfs::session(pid).filter(|session| ![wrapper, cmd].contains(session)),
         }
     }
 }
@@ -80,6 +80,36 @@ impl Baseline {
     pub(super) fn lineage(&self, pid: Pid) -> Vec<(&Pid, &Member)> {
         let first = self.members.get_key_value(&pid);
         iter::successors(first, |(_, member)| self.members.get_key_value(&member.parent?)).collect()
+    }
+
+    /// Whether `pid` is in a session of which every process is an orphan, or was detached by a shell,
+    /// or descends from such a process.
+    pub(super) fn is_daemon(&self, pid: Pid) -> bool {
+        let has_detached = |(_, member): &(&Pid, &Member)| {
+            let parent = member.parent.and_then(|parent| self.members.get(&parent));
+            let is_left =
+                |parent: &Member| parent.is_shell && parent.other_session != member.other_session;
+            member.other_session.is_some() && parent.is_none_or(is_left)
+        };
+        let session = self.members.get(&pid).and_then(|member| member.other_session);
+        let mut others = self.members.iter().filter(|(_, other)| other.other_session == session);
+        session.is_some() && others.all(|(other, _)| self.lineage(*other).iter().any(has_detached))
+    }
+
+    /// Whether `pid` is a shell's child, and each other ancestor is a shell, or has only one child.
+    pub(super) fn is_behind_launchers(&self, pid: Pid) -> bool {
+        let is_passed = |(ancestor, member): &(&Pid, &Member)| {
+            let children =
+                self.members.iter().filter(|(_, other)| other.parent == Some(**ancestor));
+            member.is_shell || children.filter(|(child, _)| !self.is_daemon(**child)).count() == 1
+        };
+        let lineage = self.lineage(pid);
+        lineage.get(1).is_some_and(|(_, parent)| parent.is_shell)
+            && lineage[1..].iter().all(is_passed)
+    }
+
+    pub(super) fn is_below_reader(&self, pid: Pid) -> bool {
+        self.lineage(pid).iter().any(|(_, member)| member.reads_pipe)
     }
 
     /// Whether `pid` is CMD, or descends from CMD through shells only.
@@ -123,18 +153,20 @@ impl StandInLog {
                 pid: pid(own),
                 signals: Vec::new(),
                 has_logged_exit: false,
+                has_seen_end_of_input: false,
                 gone_at: None,
             }),
-            [own, "signal", signal, sender, parent, was_cmd_running, was_fed] => {
+            [own, "signal", signal, sender, parent, was_cmd_running, ref writers @ ..] => {
                 self.find(pid(own)).signals.push(LoggedSignal {
                     signal: signal.parse().expect("a signal's name"),
                     sender: pid(sender),
                     parent: pid(parent),
                     was_cmd_running: was_cmd_running == "true",
-                    was_fed: was_fed == "true",
+                    writers: writers.iter().copied().map(pid).collect(),
                     seen_at: Instant::now(),
                 });
             }
+            [own, "end-of-input"] => self.find(pid(own)).has_seen_end_of_input = true,
             [own, "exit"] => self.find(pid(own)).has_logged_exit = true,
             _ => panic!("a stand-in has logged {line:?}"),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
+use nix::unistd::Pid;
 
 use crate::process_trees::case::{Case, Stop};
 use crate::process_trees::procfs;
@@ -16,20 +17,25 @@ pub(super) const ORPHAN_WAIT: Duration = Duration::from_secs(60);
 /// How long the leftovers of a service that has ended by itself get between TERM and KILL.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(1);
 
+/// How long the reader of a pipe that distdb holds open gets between TERM and KILL.
+const READER_GRACE: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Property {
     /// distdb sends a process TERM no more often than the user has asked for a stop.
     NoSecondTerm,
     NoEarlyKill,
-    /// No process is left when the successor starts or the wrapper exits, except the daemons of a
-    /// job that has ended by itself.
+    /// No process is left when the successor starts or the wrapper exits, except a job's daemons,
+    /// and the leftovers of a job that has ended by itself.
     NoneLeft,
-    /// The leftovers of a job that has ended by itself get no signal.
+    /// A job's daemons, and the leftovers of a job that has ended by itself, get no signal.
     WorkUndisturbed,
     /// A stop's signal goes only to CMD and the children of shells; later, TERM goes to orphans.
     OnlyDownwards,
     /// A process gets no signal while its stdin is a pipe with a writer.
     ReaderSpared,
+    /// A reader whose writer distdb has stopped does not see the end of its input.
+    NoEndOfInput,
     /// CMD and the children of shells get the stop's signal, and each orphan gets TERM after CMD's
     /// end.
     SignalArrives,
@@ -58,19 +64,30 @@ pub(super) fn check(case: &Case, baseline: &Baseline, log: &StandInLog) -> Viola
         if term_count > case.stop.request_count() {
             report(Property::NoSecondTerm, format!("got TERM {term_count} times from distdb"));
         }
+        let is_spared = |pid| case.spares_daemons() && baseline.is_daemon(pid);
         for logged in from_distdb() {
             let delay = logged.seen_at - baseline.stopped_at;
             let what = format!("got {} from distdb {delay:.2?} after the stop", logged.signal);
-            if case.spares_leftovers() {
+            if case.spares_leftovers() || is_spared(stand_in.pid) {
                 report(Property::WorkUndisturbed, what);
-            } else if logged.was_fed {
+            } else if logged.writers.iter().any(|writer| !is_spared(*writer)) {
                 report(Property::ReaderSpared, what);
             } else if !may_get(case, baseline, stand_in, logged) {
                 report(Property::OnlyDownwards, what);
             }
         }
+        let is_writer_stopped = !matches!(case.stop, Stop::CmdEnds | Stop::Int | Stop::KillGuard)
+            && case.stop_signal.is_none()
+            && baseline.is_below_shells(stand_in.pid);
+        if stand_in.has_seen_end_of_input && is_writer_stopped && !is_spared(stand_in.pid) {
+            report(Property::NoEndOfInput, "has seen the end of its input".to_owned());
+        }
+        let is_reader = baseline.is_below_reader(stand_in.pid)
+            || stand_in.name == CLEANUP && case.tree.has_pipe;
+        let of_reader = is_reader.then(|| baseline.stopped_at + READER_GRACE);
+        let earliest = earliest_kill(case, baseline).into_iter().chain(of_reader).min();
         if let Some(killed_at) = stand_in.gone_at.filter(|_| !stand_in.has_logged_exit)
-            && earliest_kill(case, baseline).is_none_or(|earliest| killed_at < earliest)
+            && (is_spared(stand_in.pid) || earliest.is_none_or(|earliest| killed_at < earliest))
         {
             let delay = killed_at - baseline.stopped_at;
             report(Property::NoEarlyKill, format!("was killed {delay:.2?} after the stop"));
@@ -94,8 +111,8 @@ pub(super) fn awaiting_signal<'log>(
         if stand_in.pid == baseline.cmd {
             return first_signal_count < case.stop.request_count();
         }
-        let lineage = baseline.lineage(stand_in.pid);
-        let is_spared = lineage.iter().any(|(_, member)| member.reads_pipe);
+        let is_spared = baseline.is_below_reader(stand_in.pid)
+            || case.spares_daemons() && is_of_daemon(baseline, stand_in.pid);
         if is_spared || stand_in.name == SURVIVOR || procfs::reads_pipe(stand_in.pid) {
             return false;
         }
@@ -110,6 +127,17 @@ pub(super) fn awaiting_signal<'log>(
         let is_orphan = parent.is_some_and(|parent| !baseline.members.contains_key(&parent));
         has_cmd_ended && is_orphan && !may_miss_term && stand_in.count(SIGTERM) == 0
     })
+}
+
+/// Whether `pid` was a daemon before the stop, or has since been started in a daemon's session.
+pub(super) fn is_of_daemon(baseline: &Baseline, pid: Pid) -> bool {
+    if baseline.members.contains_key(&pid) {
+        return baseline.is_daemon(pid);
+    }
+    // A process that has ended has no session any more.
+    let session = procfs::session(pid);
+    let mut daemons = baseline.members.iter().filter(|(pid, _)| baseline.is_daemon(**pid));
+    daemons.any(|(_, daemon)| session.is_none() || daemon.other_session == session)
 }
 
 /// Whether a stop may send this signal to this stand-in.
@@ -130,6 +158,7 @@ fn may_get(case: &Case, baseline: &Baseline, stand_in: &StandIn, logged: &Logged
         return matches!(case.stop, Stop::TermTwice | Stop::TermThenDisconnect);
     }
     baseline.is_below_shells(stand_in.pid)
+        || case.wrapper.runs_jobs() && baseline.is_behind_launchers(stand_in.pid)
 }
 
 /// When distdb may first kill a process; `None` if never.
@@ -148,7 +177,11 @@ fn earliest_kill(case: &Case, baseline: &Baseline) -> Option<Instant> {
         Stop::TermThenDisconnect | Stop::Disconnect | Stop::PauseHolder => {
             Some(baseline.wrapper_started_at + case.ttl() * 9 / 10)
         }
-        Stop::RevokeLease | Stop::KillHolder | Stop::KillGuard => Some(baseline.stopped_at),
+        Stop::RevokeLease => {
+            let deadline = baseline.wrapper_started_at + case.ttl() * 9 / 10;
+            Some(deadline.min(baseline.stopped_at + case.ttl() * 15 / 100))
+        }
+        Stop::KillHolder | Stop::KillGuard => Some(baseline.stopped_at),
         Stop::CmdEnds if case.spares_leftovers() => None,
         Stop::CmdEnds => Some(baseline.stopped_at + LEFTOVER_GRACE),
     }

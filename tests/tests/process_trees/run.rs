@@ -108,7 +108,7 @@ impl<'case> TreeRun<'case> {
             text += &format!("{name}: {script}\n");
         }
         text += &format!("CMD's pid: {}", self.read("cmd"));
-        text += "log (a signal has its sender, the receiver's parent, whether CMD ran, and whether stdin had a writer):\n";
+        text += "log (a signal has its sender, the receiver's parent, whether CMD ran, and the writers of stdin):\n";
         text + &self.read("log") + "output:\n" + &self.read("output")
     }
 
@@ -269,14 +269,10 @@ impl<'case> TreeRun<'case> {
         Ok(())
     }
 
-    /// The oldest stand-in that the wrapper waits for. After a job's own end, it waits for a daemon
-    /// only through an ancestor in the job's session, such as `setsid --wait`.
+    /// The oldest stand-in that the wrapper may wait for. After a job's own end, that is only a reader.
     fn next_to_dismiss(&self, baseline: &Baseline) -> Option<&StandIn> {
-        self.log.running().find(|stand_in| {
-            let is_work =
-                |(pid, member): &(&Pid, &Member)| !member.is_daemon && procfs::is_running(**pid);
-            self.case.stop != Stop::CmdEnds || baseline.lineage(stand_in.pid).iter().any(is_work)
-        })
+        let has_ended = self.case.stop == Stop::CmdEnds;
+        self.log.running().find(|stand_in| !has_ended || baseline.is_below_reader(stand_in.pid))
     }
 
     fn survivor(&self) -> Option<&StandIn> {
@@ -324,8 +320,7 @@ impl<'case> TreeRun<'case> {
         }
         let case = self.case;
         let may_stay = |pid: &Pid| {
-            let is_daemon = baseline.members.get(pid).is_some_and(|member| member.is_daemon);
-            case.spares_leftovers() && (is_daemon || case.wrapper == Wrapper::Exec)
+            case.spares_leftovers() || case.spares_daemons() && rules::is_of_daemon(baseline, *pid)
         };
         let mut left = procfs::with_variable(&mark);
         left.retain(|pid| !may_stay(pid));

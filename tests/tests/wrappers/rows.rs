@@ -59,6 +59,10 @@ const HANGS_UP: &str = "trap : HUP; sh -c 'echo ready >>log; read _ <never'; say
 /// The file `mutex` is locked as long as it lives.
 const DAEMONIZES: &str = r#"exec 9>mutex; flock 9; echo $PPID >guard; setsid --fork sh -c '
     trap "" TERM; printf "\377" >/proc/self/comm; echo >gate; read _ <never'; read _ <never"#;
+/// Pauses the wrapper until the next holder has run, which says whether `mutex` is free.
+const STOPS_GROUP: &str = "echo 'flock -n mutex echo alone >>log' >next; chmod +x next
+    set -m; { TTL=$SHORT_TTL ./w; say $?; echo >gate; } & read _ <gate
+    kill -STOP -$!; ./w ./next; kill -CONT -$!; read _ <gate";
 
 pub(super) const ROWS: &[Row] = &[
     Row {
@@ -299,7 +303,7 @@ pub(super) const ROWS: &[Row] = &[
         terminal: BOTH,
         line: "./w; say $?",
         job: "for s in HUP USR1 USR2; do trap \"say $s\" $s; done
-            { say ready; read _ <gate; say worker; } & until wait $!; do :; done",
+            { say ready; read _ <gate; say worker; } & until wait $!; do :; done; exit 5",
         steps: &[
             Await("ready"),
             Send(SIGHUP),
@@ -310,7 +314,7 @@ pub(super) const ROWS: &[Row] = &[
             Await("USR2"),
             OpenGate,
         ],
-        notes: &["ready", "HUP", "USR1", "USR2", "worker", "0"],
+        notes: &["ready", "HUP", "USR1", "USR2", "worker", "5"],
     },
     Row {
         name: "without a terminal, the command leads a group",
@@ -332,8 +336,8 @@ pub(super) const ROWS: &[Row] = &[
         notes: &["0"],
     },
     Row {
-        name: "a stop reaches a daemon, also below a foreign /proc",
-        among: &["lock"],
+        name: "a stop reaches a leader's daemon, also below a foreign /proc",
+        among: &["elect"],
         terminal: BOTH,
         line: "$CONTAINER sh -c './w & read _ <gate; kill $!; wait'; say $?",
         job: r#"setsid sh -c 'trap "echo term >>log; exit" TERM; (read _ <never) & echo >gate; wait'
@@ -342,12 +346,21 @@ pub(super) const ROWS: &[Row] = &[
         notes: &["term", "0"],
     },
     Row {
-        name: "a second Ctrl-C kills the daemons that a stop waits for",
+        name: "a stop spares a job's daemon, also below a foreign /proc",
+        among: &["lock", "once", "queue"],
+        terminal: BOTH,
+        line: "$CONTAINER sh -c './w & read _ <gate; kill $!; wait; flock -n mutex true'; say $?",
+        job: DAEMONIZES,
+        steps: &[],
+        notes: &["1"],
+    },
+    Row {
+        name: "a second Ctrl-C kills the leftovers that a stop waits for",
         among: GUARDED,
         terminal: TERMINAL,
         line: "trap : INT; ./w; say $?; flock -n mutex true; say $?",
-        job: r#"exec 9>mutex; flock 9; setsid --fork sh -c 'trap "echo term >>log" TERM
-            echo ready >>log; while :; do read _ <never; done'; read _ <never"#,
+        job: r#"exec 9>mutex; flock 9; sh -c 'trap "echo term >>log" TERM
+            echo ready >>log; while :; do read _ <never; done' & read _ <never"#,
         steps: &[Await("ready"), Type("\x03"), Await("term"), Type("\x03")],
         notes: &["ready", "term", "130", "0"],
     },
@@ -361,13 +374,21 @@ pub(super) const ROWS: &[Row] = &[
         notes: &["0"],
     },
     Row {
-        name: "daemons die before the next holder when the caller's group is stopped",
+        name: "a leader's daemons die before the next one leads when the caller's group is stopped",
+        among: &["elect"],
+        terminal: BOTH,
+        line: STOPS_GROUP,
+        job: DAEMONIZES,
+        steps: &[],
+        notes: &["alone", "6"],
+    },
+    Row {
+        name: "orphans die before the next holder when the caller's group is stopped",
         among: LEASED,
         terminal: BOTH,
-        line: "echo 'flock -n mutex echo alone >>log' >next; chmod +x next
-            set -m; { TTL=$SHORT_TTL ./w; say $?; echo >gate; } & read _ <gate
-            kill -STOP -$!; ./w ./next; kill -CONT -$!; read _ <gate",
-        job: DAEMONIZES,
+        line: STOPS_GROUP,
+        job: r#"exec 9>mutex; flock 9
+            (timeout 1h sh -c 'trap "" TERM HUP; echo >gate; read _ <never' &); read _ <never"#,
         steps: &[],
         notes: &["alone", "6"],
     },

@@ -7,6 +7,7 @@ pub(crate) mod flags;
 pub(crate) mod held_lease;
 mod holder;
 mod stdin_hold;
+mod stop_delay;
 pub(crate) mod supervised_child;
 
 pub(crate) use distdb_client::raw::host_and_pid;
@@ -24,7 +25,7 @@ use nix::sys::signal::Signal;
 use crate::cmd::jobs::locking::claim::PendingLock;
 use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::cmd::jobs::locking::stdin_hold::HoldingStdin;
-use crate::cmd::jobs::locking::supervised_child::{ChildOutcome, SupervisedChild};
+use crate::cmd::jobs::locking::supervised_child::{ChildContext, ChildOutcome, SupervisedChild};
 use crate::connect::client::CliNodeClient;
 use crate::connect::client::fence::inherited_locks::{self, LockLocation};
 use crate::error::exit::CliExitCode;
@@ -54,13 +55,14 @@ impl AcquiredLock {
         style: StderrMessageStyle,
     ) -> Result<ChildOutcome, CliError> {
         let Self { held_lease, token, location, signals } = self;
-        let variables = [
+        let job_id = rand::random();
+        let variables = &[
             ("DISTDB_TOKEN", token.to_string()),
             ("DISTDB_LEASE", held_lease.id.to_string()),
-            inherited_locks::variable(*location, *token),
+            inherited_locks::variable(*location, *token, job_id),
         ];
-        let child =
-            SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), style)?;
+        let context = ChildContext { variables, job_id: Some(job_id), ..ChildContext::default() };
+        let child = SupervisedChild::begin(command, context, held_lease.deadlines(), style)?;
         inherited::close_kept();
         child.supervise(held_lease, signals)
     }
@@ -92,7 +94,7 @@ pub(crate) fn hold(
         stdin = Some(HoldingStdin::new()?);
         inherited::close_kept();
     }
-    let mut held = match get(globals, &spec, claim, output)? {
+    let mut held = match get(globals, &spec, claim, None, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
@@ -116,15 +118,21 @@ pub(crate) fn refuse_dashes_without_command() -> Result<(), CliError> {
 
 /// Acquires the lock, waiting as the flags in `claim` allow. Returns `Ok(Err(exit_code))` if
 /// another client still holds it, or a signal has interrupted the wait.
+///
+/// `hung_after` limits a wait for which `claim` has no limit. A holder that outlasts it counts as
+/// hung, which is a failure, whatever exit code the user has chosen for a busy lock.
 pub(crate) fn get(
     globals: &GlobalFlags,
     spec: &LockSpec,
     claim: &flags::LockClaimFlags,
+    hung_after: Option<Duration>,
     output: &mut CliOutputStreams,
 ) -> Result<Result<AcquiredLock, CliExitCode>, CliError> {
     let wait = claim.nonblock.then_some(Duration::ZERO).or(claim.wait);
+    let hung_after = hung_after.filter(|_| wait.is_none());
     let client = CliNodeClient::lasting(globals)?;
-    let acquire = Acquire::lock(Clock::Boot.now(), spec.clone(), claim.ttl, wait, client.policy());
+    let limit = wait.or(hung_after);
+    let acquire = Acquire::lock(Clock::Boot.now(), spec.clone(), claim.ttl, limit, client.policy());
     // Only `--wait` says for how long the user would put up with an outage at the start.
     let has_limit = wait.is_some_and(|wait| !wait.is_zero());
     let acquire = if has_limit { acquire } else { acquire.failing_early() };
@@ -152,6 +160,12 @@ pub(crate) fn get(
     let holder = released.and_then(|(client, lease)| holder::describe(client, &spec.name, lease));
     let hint =
         holder.unwrap_or_else(|| format!("distdbctl leader {} shows who holds it", spec.name));
+    if let Some(waited) = hung_after.map(humantime::format_duration) {
+        let message = format!("gave up after {waited}, because another run may be hung: {hint}");
+        let hint = "end that run, or revoke its lease; to allow a longer run, give -w";
+        output.fail(&CliError { message, ..error }.with_hint(hint));
+        return Ok(Err(CliExitCode::FOUND_SOMETHING));
+    }
     output.fail(&error.with_hint(hint));
     Ok(Err(CliExitCode::of_code(Some(claim.conflict_exit_code.into()))))
 }

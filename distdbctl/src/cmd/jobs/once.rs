@@ -21,6 +21,10 @@ use crate::flags::job_flags::name;
 use crate::output::CliOutputStreams;
 use crate::process::run::UserCommand;
 
+/// A caller waits for another machine's run for one period, but at least this long. With a short
+/// period, an ordinary run may take several.
+const WAIT_MIN: Duration = Duration::from_secs(60);
+
 #[derive(Debug, ClapArgs)]
 pub(crate) struct OnceArgs {
     /// The name of the job
@@ -51,7 +55,8 @@ pub(crate) fn once(
     let value = locking::host_and_pid();
     let spec =
         LockSpec { name: name.clone(), sharing: Sharing::Exclusive, value, is_election: false };
-    let mut held = match locking::get(globals, &spec, &once.claim, output)? {
+    let hung_after = per.map(|per| per.max(WAIT_MIN));
+    let mut held = match locking::get(globals, &spec, &once.claim, hung_after, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
@@ -59,6 +64,7 @@ pub(crate) fn once(
         Some(call) => run_if_due(&mut held, call, once, output),
         None => held.run(UserCommand::job(&once.command), output.style()),
     };
+    let ending = ending.map(|ending| ending.failing_if_interrupted(held.signals));
     held.release(&name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
 }

@@ -37,6 +37,7 @@ use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::process::child;
 use crate::process::guarded::GuardedCommand;
+use crate::process::helper::ChildSetup;
 use crate::process::run::UserCommand;
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::signals::{self, UnixSignalReader};
@@ -112,7 +113,8 @@ pub(crate) fn register(
     }
     let kind = CommandKind::Registered;
     let command = UserCommand { words: &args.command, kind, stop_signal: args.stop_signal };
-    let mut service = GuardedCommand::start(command, KillDeadlines::never(), style, |guard| {
+    let setup = ChildSetup::new(style);
+    let mut service = GuardedCommand::start(command, KillDeadlines::never(), setup, |guard| {
         guard.env("DISTDB_KEY", key.to_string());
     });
     inherited::close_kept();

@@ -6,6 +6,8 @@
 //!    the innermost lock in that cluster, if there is one.
 //! 3. [`plan`] puts the token into the request, and [`reply`] restores the form of the answer.
 //! 4. If the node refuses the fenced form only, as for a key in causal mode, the original is sent.
+//! 5. A process that has outlived its job drops that job's lock: at its start, or else when the
+//!    token is refused. It then plans the write again.
 //!
 //! # Not done
 //!
@@ -45,16 +47,18 @@ const JOIN_POLL: Duration = Duration::from_millis(50);
 /// The locks that this process runs under, and what a client has learned about its cluster.
 #[derive(Debug, Clone)]
 pub(super) struct WriteFence {
-    locks: &'static [InheritedLock],
+    locks: Vec<InheritedLock>,
     cluster: Option<ClusterId>,
     facts: ClusterFacts,
     has_read_status: bool,
+    has_dropped_lock: bool,
 }
 
 impl WriteFence {
     pub(super) fn inherited() -> Self {
         let locks = inherited_locks::of_this_session();
-        Self { locks, cluster: None, facts: ClusterFacts::assumed(), has_read_status: false }
+        let facts = ClusterFacts::assumed();
+        Self { locks, cluster: None, facts, has_read_status: false, has_dropped_lock: false }
     }
 
     /// Whether writes may need a token: this process is under a lock, and that lock is not known to
@@ -122,13 +126,33 @@ impl WriteFence {
 
     /// Fails if the lock has had a later holder. This is a linearizable read, without a log entry.
     pub(super) fn check(
-        &self,
+        &mut self,
         link: &mut Link<NodeConnector>,
         deadline: Deadline,
     ) -> Result<(), CliError> {
-        let mut empty = FencedTransaction::new(Transaction::new());
-        empty.fence = self.token();
-        read::<IgnoredAny>(link, Request::TransactFenced(empty), deadline).map(drop)
+        loop {
+            let mut empty = FencedTransaction::new(Transaction::new());
+            empty.fence = self.token();
+            match read::<IgnoredAny>(link, Request::TransactFenced(empty), deadline) {
+                Err(error) if self.drop_freed_after(&error) => {}
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+
+    /// If `error` is the refusal of a token, drops the locks of jobs that have ended without a stop.
+    /// Returns whether there were any, so that the write is worth another attempt.
+    pub(super) fn drop_freed_after(&mut self, error: &CliError) -> bool {
+        let count = self.locks.len();
+        if error.fenced {
+            self.locks.retain(|lock| !lock.is_freed());
+        }
+        self.has_dropped_lock |= self.locks.len() < count;
+        self.locks.len() < count
+    }
+
+    pub(super) fn has_dropped_lock(&self) -> bool {
+        self.has_dropped_lock
     }
 
     fn token(&self) -> Option<u64> {

@@ -132,6 +132,12 @@ impl<T> PipelineRequestSender<T> {
                 return self.queue(InFlightPipelineLine::Refused(refused));
             }
         };
+        // Earlier writes are refused for the dropped lock, and must be sent again before this one.
+        if self.client.has_dropped_lock() {
+            self.unanswered -= 1;
+            self.await_answers()?;
+            self.unanswered += 1;
+        }
         self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change, original })?;
         self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }

@@ -1,6 +1,7 @@
 //! Signals and reaps the descendants of this process, whichever process groups and sessions they
 //! have joined. As a subreaper, this process becomes the parent of all orphans among them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -27,18 +28,26 @@ pub(crate) fn end(kill_at: BootClockInstant) {
             std::thread::sleep(POLL_PAUSE);
         }
     }
-    kill_except(&[]);
+    kill_except(&BTreeSet::new());
 }
 
 /// Returns the current descendants of this process, without distdbctl's own helper processes.
-pub(crate) fn present() -> Vec<Pid> {
-    ProcessTree::read(&[]).pids().collect()
+pub(crate) fn present() -> BTreeSet<Pid> {
+    ProcessTree::read(&BTreeSet::new()).pids().collect()
+}
+
+/// Pauses processes that are about to be killed one by one. Otherwise, the reader of a pipe could
+/// see the end of its input between its writer's death and its own, and store half a result.
+pub(in crate::process) fn pause(pids: impl IntoIterator<Item = Pid>) {
+    for pid in pids {
+        let _ = kill(pid, Signal::SIGSTOP);
+    }
 }
 
 /// Kills the descendants of this process, and waits until they are gone. It spares `bystanders` and
 /// distdbctl's own helper processes, each with its descendants. If any process outlasts
 /// [`SURVIVORS_AFTER`], it gives up, and returns the names of the survivors.
-pub(crate) fn kill_except(bystanders: &[Pid]) -> Option<String> {
+pub(crate) fn kill_except(bystanders: &BTreeSet<Pid>) -> Option<String> {
     let mut first_kill = None;
     loop {
         reap();
@@ -46,6 +55,7 @@ pub(crate) fn kill_except(bystanders: &[Pid]) -> Option<String> {
         if remaining.is_empty() {
             return None;
         }
+        pause(remaining.pids());
         for pid in remaining.pids() {
             let _ = kill(pid, Signal::SIGKILL);
         }
@@ -54,7 +64,7 @@ pub(crate) fn kill_except(bystanders: &[Pid]) -> Option<String> {
         let now = BootClockInstant::now();
         let waited = now - *first_kill.get_or_insert(now);
         if waited >= SURVIVORS_AFTER {
-            return remaining.names().describe();
+            return remaining.names(|_| true).describe();
         }
         std::thread::sleep(POLL_PAUSE.max(waited / 10));
     }

@@ -38,6 +38,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 
 use nix::libc::O_NONBLOCK;
+use nix::sys::signal::Signal;
 use nix::unistd::{close, setsid};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +46,7 @@ use crate::error::exit::CliExitCode;
 use crate::files::inherited;
 use crate::output::CliOutputStreams;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
-use crate::process::helper::{self, GUARD, take_over};
+use crate::process::helper::{self, GUARD, ended_guard, take_over};
 use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings};
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::StopNotice;
@@ -82,6 +83,12 @@ pub(crate) enum GuardProcessReport {
     /// A notice for the user that the command is slow to end or is being killed. The string has the
     /// names and pids of the processes that still run.
     Notice(StopNotice, String),
+    /// A stop has begun, and spares the daemons in these sessions.
+    Spares(Vec<i32>),
+    /// The guard itself has got a signal that asks for a stop, so the command probably has, too.
+    Signalled,
+    /// The guard will not exit after its last message, but become an [`ended_guard`].
+    Stays,
     /// The command has ended, and its descendants are gone or are allowed to keep running. This is
     /// the guard process's last message.
     Ended {
@@ -165,14 +172,15 @@ impl GuardProcess {
             let notify = |notice, names| {
                 report(&self.reports, &GuardProcessReport::Notice(notice, names));
             };
-            let wake_at = match self.run.advance(notify) {
+            let had_daemons = !self.run.daemon_sessions.is_empty();
+            let progress = self.run.advance(notify);
+            if !had_daemons && !self.run.daemon_sessions.is_empty() {
+                let sessions = self.run.daemon_sessions.iter().map(|session| session.as_raw());
+                report(&self.reports, &GuardProcessReport::Spares(sessions.collect()));
+            }
+            let wake_at = match progress {
                 RunProgress::RunsUntil(wake_at) => wake_at,
-                RunProgress::Over(exit) => {
-                    let is_late = self.run.is_late();
-                    let ended = GuardProcessReport::Ended { code: exit.code(), is_late };
-                    report(&self.reports, &ended);
-                    return exit;
-                }
+                RunProgress::Over(exit) => return self.finish(exit),
             };
             if let Some(exit) = self.run.command_exit().filter(|_| !had_ended) {
                 report(&self.reports, &GuardProcessReport::CommandEnded(exit.code()));
@@ -180,10 +188,34 @@ impl GuardProcess {
             let _ = self.alarm.set(wake_at);
             let instructions = self.instructions.as_fd();
             waiting::until_readable([instructions, self.signals.as_fd(), self.alarm.as_fd()]);
-            while self.signals.next().is_some() {}
+            self.read_signals();
         }
         self.run.kill();
         CliExitCode::BROKEN
+    }
+
+    fn read_signals(&self) {
+        while let Some(received) = self.signals.next() {
+            // `asks_to_stop` is always false here, because this process starts with these blocked.
+            if received.signal.is_among(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT]) {
+                report(&self.reports, &GuardProcessReport::Signalled);
+            }
+        }
+    }
+
+    fn finish(&self, exit: CliExitCode) -> CliExitCode {
+        self.read_signals();
+        // The leftovers must be free before the holder releases the lock.
+        let socket = self.run.job_to_free().and_then(ended_guard::free);
+        if socket.is_some() {
+            report(&self.reports, &GuardProcessReport::Stays);
+        }
+        let is_late = self.run.is_late();
+        report(&self.reports, &GuardProcessReport::Ended { code: exit.code(), is_late });
+        if let Some(socket) = socket {
+            ended_guard::become_ended_guard(socket);
+        }
+        exit
     }
 
     /// Reads and applies the instructions that the parent `distdbctl` has sent, without blocking.

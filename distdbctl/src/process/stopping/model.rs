@@ -4,8 +4,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::process::forward::SignalReach;
-use crate::process::stopping::recipients::Role;
+use crate::process::stopping::graph::Role;
+use crate::process::stopping::held_pipes::READER_KILL_AFTER;
 use crate::process::stopping::tests::{SESSION, from_process, pid, policy};
 
 const SEEDS: u64 = 3_000;
@@ -42,6 +42,8 @@ struct ModelProcess {
     is_shell: bool,
     /// The process that writes its stdin.
     writer: Option<usize>,
+    /// Whether its stdin is its writer's stderr.
+    is_logger: bool,
     /// When it leaves the command's session.
     detaches_at: Option<Duration>,
     is_unkillable: bool,
@@ -49,7 +51,9 @@ struct ModelProcess {
     shutdown_time: Option<Duration>,
     ends_at: Option<Duration>,
     is_signalled: bool,
-    has_had_term: bool,
+    term_at: Option<Duration>,
+    /// Whether a stop has left it out of the run, as a daemon or below one.
+    is_spared: bool,
 }
 
 /// A run, with what happens to it. All times count from its start.
@@ -86,6 +90,7 @@ impl ModelRun {
             parent: (index > 0).then(|| rng.random_range(..index)),
             is_shell: rng.random_bool(0.6),
             writer: Some(rng.random_range(..2 * count)).filter(|writer| *writer < count),
+            is_logger: rng.random_bool(0.3),
             detaches_at: maybe_time(&mut rng, 0.3).filter(|_| index > 0),
             is_unkillable: !is_obedient && rng.random_bool(0.1),
             shutdown_time: if is_obedient {
@@ -95,7 +100,8 @@ impl ModelRun {
             },
             ends_at: maybe_time(&mut rng, 0.4),
             is_signalled: false,
-            has_had_term: false,
+            term_at: None,
+            is_spared: false,
         });
         let processes: Vec<_> = processes.collect();
         let signal = [Signal::SIGTERM, Signal::SIGINT][rng.random_range(..2_usize)];
@@ -155,15 +161,15 @@ impl ModelRun {
                 self.policy.on_command_ended(now);
                 self.policy.on_command_end_seen();
             }
-            self.running(time).next()?;
             let facts = self.policy.needed_facts(now);
+            self.spare_daemons(time);
+            self.running(time).next()?;
             match self.policy.next_step(now, &self.list(time, facts)) {
-                StopStep::SignalCommand(signal) if signal.reach == SignalReach::ThroughShells => {
+                StopStep::SignalCommand(signal) => {
                     let run = self.list(time, NeededFacts::ShellsAndPipes);
-                    let deliveries = self.policy.recipients(now, signal.signal, &run);
+                    let deliveries = self.policy.recipients(now, signal, &run);
                     self.deliver(&deliveries, time);
                 }
-                StopStep::SignalCommand(signal) => self.deliver(&[(pid(0), signal.signal)], time),
                 StopStep::SignalDescendants(deliveries) => self.deliver(&deliveries, time),
                 StopStep::Notify(_) => {}
                 StopStep::Wait(until) => return Some(until),
@@ -182,19 +188,33 @@ impl ModelRun {
         }
     }
 
+    fn spare_daemons(&mut self, time: Duration) {
+        let run = self.list(time, NeededFacts::ShellsAndPipes);
+        let sessions = self.policy.choose_daemons(|| run);
+        for index in Vec::from_iter(self.running(time)) {
+            let is_below_daemon = self.live_parent(index, time).is_none()
+                && self.processes[index]
+                    .parent
+                    .is_some_and(|parent| self.processes[parent].is_spared);
+            self.processes[index].is_spared = sessions.contains(&pid(index)) || is_below_daemon;
+        }
+    }
+
     /// Returns only the `facts` that the policy has asked for.
     fn list(&self, time: Duration, facts: NeededFacts) -> Vec<Process> {
-        let pipe = |reader: usize| reader.to_string().into();
         let describe = |index: usize| {
-            let parent = self.live_parent(index, time).map(pid);
-            let mut process = Process::new(pid(index), parent);
+            let ModelProcess { is_shell, writer, .. } = self.processes[index];
+            let mut process = Process::new(pid(index), self.live_parent(index, time).map(pid));
             process.session = Some(if self.is_daemon(index, time) { pid(index) } else { SESSION });
-            if facts == NeededFacts::ShellsAndPipes {
-                process.role =
-                    if self.processes[index].is_shell { Role::Shell } else { Role::Other };
-                process.reads = self.processes[index].writer.map(|_| pipe(index));
-                let is_fed = |reader: &usize| self.processes[*reader].writer == Some(index);
-                process.writes = self.running(time).filter(is_fed).map(pipe).collect();
+            if facts == NeededFacts::Inputs && self.has_unread_input(index, time) {
+                process.input = Input::PipeWithoutWriter;
+            } else if facts == NeededFacts::ShellsAndPipes {
+                process.role = if is_shell { Role::Shell } else { Role::Other };
+                process.reads = writer.map(|_| pipe_of(index));
+                process.inputs.extend(process.reads.clone());
+                process.writes = self.readers_of(index, time).map(pipe_of).collect();
+                process.outputs = process.writes.clone();
+                process.stderr = self.logger_of(index, time).map(pipe_of);
             }
             process
         };
@@ -207,7 +227,11 @@ impl ModelRun {
             self.check_signal(index_of(recipient), *signal, time);
             let process = &mut self.processes[index_of(recipient)];
             process.is_signalled = true;
-            process.has_had_term |= *signal == Signal::SIGTERM;
+            if *signal == Signal::SIGTERM {
+                process.term_at = Some(time);
+            } else if *signal == Signal::SIGKILL && !process.is_unkillable {
+                process.end_by(time);
+            }
         }
         for (recipient, _) in deliveries {
             let waits_for_children = self.has_trap && index_of(recipient) == 0;
@@ -239,7 +263,20 @@ impl ModelRun {
     fn check_signal(&self, index: usize, signal: SignalNumber, time: Duration) {
         let fail = |what: &str| panic!("seed {}: {index} {what} at {time:?}: {self:?}", self.seed);
         let process = &self.processes[index];
-        if signal == Signal::SIGTERM && process.has_had_term {
+        let is_held = |reader| self.policy.held_pipes().any(|pipe| pipe == pipe_of(reader));
+        for reader in self.readers_of(index, time) {
+            let is_cycle = self.upstream(reader, Some(time)).contains(&reader);
+            if !is_held(reader) && !is_cycle && Some(reader) != self.logger_of(index, time) {
+                fail("gets a signal, and its reader would see the end of its input");
+            }
+        }
+        if signal == Signal::SIGKILL {
+            let is_due = process.term_at.is_some_and(|at| time >= at + READER_KILL_AFTER);
+            return if !(is_held(index) && is_due) {
+                fail("is killed early")
+            };
+        }
+        if signal == Signal::SIGTERM && process.term_at.is_some() {
             fail("gets TERM twice");
         }
         if time < self.stop_start() && self.kind.leftover_rule() != LeftoverRule::End {
@@ -253,6 +290,7 @@ impl ModelRun {
             process.writer.is_some() && first_parent.is_shell && first_parent.is_signalled;
         let is_upstream = |reader| self.upstream(reader, Some(time)).contains(&index);
         match self.live_parent(index, time).map(|parent| &self.processes[parent]) {
+            _ if is_held(index) => {}
             Some(parent) if !(parent.is_shell && parent.is_signalled) => {
                 fail("gets a signal past its parent");
             }
@@ -264,11 +302,16 @@ impl ModelRun {
         let Some(writer) = process.writer else { return };
         // A writer that was gone when the run began to end was never seen.
         let began_at = self.stop_start().min(self.processes[0].ends_at.unwrap_or(HORIZON));
+        let is_hurried = is_held(index) && self.own_stop.or(self.lease).is_some();
+        let drain_time = if is_hurried { Duration::ZERO } else { PIPE_DRAIN_TIME };
         let is_draining = self.processes[writer].ends_at.is_none_or(|end| {
-            time < end + PIPE_DRAIN_TIME
+            time < end + drain_time
                 && (end > time || end > began_at && self.processes[writer].is_signalled)
         });
-        if is_draining && !(self.runs(writer, time) && is_upstream(index)) {
+        if is_draining
+            && !self.processes[writer].is_spared
+            && !(self.runs(writer, time) && is_upstream(index))
+        {
             fail("gets a signal while it reads a pipe");
         }
     }
@@ -288,10 +331,16 @@ impl ModelRun {
     /// Checks that the run lasted as long as its work, and no longer.
     fn check_end(&self) {
         let seed = self.seed;
-        let has_work = |time| self.running(time).any(|index| !self.is_daemon(index, time));
+        let has_work = |time| {
+            let mut orphans =
+                self.running(time).filter(|index| self.live_parent(*index, time).is_none());
+            orphans.any(|index| {
+                index == 0 || !self.is_daemon(index, time) && self.has_unread_input(index, time)
+            })
+        };
         if let Some(time) = self.left_at {
             let may_leave = match self.kind.leftover_rule() {
-                LeftoverRule::AwaitSession => time < self.stop_start() && !has_work(time),
+                LeftoverRule::AwaitReaders => time < self.stop_start() && !has_work(time),
                 LeftoverRule::Leave => time < self.stop_start(),
                 LeftoverRule::End => {
                     self.kind == CommandKind::HealthCheck && self.killed_at.is_some()
@@ -299,11 +348,12 @@ impl ModelRun {
             };
             return assert!(may_leave, "seed {seed}: processes are left: {self:?}");
         }
-        let before_stop = self.stop_start().saturating_sub(TICK);
-        if self.kind == CommandKind::Job && !before_stop.is_zero() {
-            let is_over = self.running(before_stop).next().is_none();
-            assert!(is_over || has_work(before_stop), "seed {seed}: daemons hold on: {self:?}");
-        }
+        // A job that lasts until its stop has had work in every two seconds.
+        let ticks = (0..).map(|count| TICK * count).take_while(|time| *time < self.stop_start());
+        let is_idle = |time| !has_work(time) && self.running(time).next().is_some();
+        let idle: Vec<_> = ticks.map(is_idle).collect();
+        let holds_on = idle.windows(8).any(|window| !window.contains(&false));
+        assert!(self.kind != CommandKind::Job || !holds_on, "seed {seed}: it holds on: {self:?}");
         // Each process is at most one pipe's delay behind another.
         let calm_at = self.stop_start() + (PIPE_DRAIN_TIME + SCAN_PAUSE_MAX) * 6;
         if self.is_obedient && self.killed_at.is_none_or(|at| at > calm_at) && calm_at < HORIZON {
@@ -311,7 +361,7 @@ impl ModelRun {
         }
     }
 
-    /// The earliest and the latest time at which rules 4 and 5 kill a run that has not ended.
+    /// The earliest and the latest time at which rules 6 and 7 kill a run that has not ended.
     fn kill_times(&self) -> Option<(Duration, Duration)> {
         let command_end = self.processes[0].ends_at;
         let stop_start = self.stop_start();
@@ -358,8 +408,22 @@ impl ModelRun {
         (0..self.processes.len()).filter(move |index| self.runs(*index, time))
     }
 
+    /// Whether the process runs, and is part of the run.
     fn runs(&self, index: usize, time: Duration) -> bool {
-        self.processes[index].ends_at.is_none_or(|end| time < end)
+        !self.processes[index].is_spared
+            && self.processes[index].ends_at.is_none_or(|end| time < end)
+    }
+
+    fn readers_of(&self, writer: usize, time: Duration) -> impl Iterator<Item = usize> {
+        self.running(time).filter(move |reader| self.processes[*reader].writer == Some(writer))
+    }
+
+    fn logger_of(&self, writer: usize, time: Duration) -> Option<usize> {
+        self.readers_of(writer, time).find(|reader| self.processes[*reader].is_logger)
+    }
+
+    fn has_unread_input(&self, reader: usize, time: Duration) -> bool {
+        self.processes[reader].writer.is_some_and(|writer| !self.runs(writer, time))
     }
 
     fn live_parent(&self, index: usize, time: Duration) -> Option<usize> {
@@ -375,6 +439,10 @@ impl ModelProcess {
     fn end_by(&mut self, time: Duration) {
         self.ends_at = Some(self.ends_at.map_or(time, |end| end.min(time)));
     }
+}
+
+fn pipe_of(reader: usize) -> std::path::PathBuf {
+    reader.to_string().into()
 }
 
 fn maybe_time(rng: &mut ChaCha8Rng, probability: f64) -> Option<Duration> {

@@ -1,6 +1,7 @@
 //! The messages about a run that is slow to end, or whose processes are killed.
 
 use crate::output::{CliOutputStreams, StderrMessageStyle};
+use crate::process::stopping::held_pipes::READER_KILL_AFTER;
 use crate::process::stopping::{
     CommandKind, KillReason, ORPHAN_WAIT_MAX, SLOW_COMMAND_AFTER, StopNotice,
 };
@@ -36,8 +37,17 @@ fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<Str
         ),
         StopNotice::SlowLeftovers => format!("the command has ended; waiting for {processes}"),
         StopNotice::SlowJob => format!(
-            "the command has ended; waiting for {processes}; a daemon that should outlive the job \
-             needs setsid, and its output in a file"
+            "the command has ended; waiting for {processes}, whose stdin is a pipe of the job; a \
+             server that should outlive the job needs </dev/null or setsid"
+        ),
+        StopNotice::ReadersLeft => format!(
+            "warning: the job ends without waiting for {processes}, whose input a background \
+             process keeps open; if that is the job's work, end the script with wait"
+        ),
+        StopNotice::Killed(KillReason::UnfinishedInput) => format!(
+            "warning: killed {processes}, which still ran {}s after SIGTERM; a stop never ends \
+             the input of a pipeline's reader, because that input is incomplete",
+            READER_KILL_AFTER.as_secs()
         ),
         StopNotice::Survivors => format!(
             "SIGKILL has no effect on a process of another user, or one that waits for a disk; \

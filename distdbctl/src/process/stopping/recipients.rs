@@ -1,64 +1,25 @@
-//! Chooses the processes that get a stop's signal, and when: rules 1 to 3 of [`super`].
+//! Chooses the processes that get a stop's signal, and when: rules 1 to 4 of [`super`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use crate::process::boottime::BootClockInstant;
+use crate::process::forward::{ForwardedSignal, SignalReach};
 use crate::process::signal_number::SignalNumber;
+use crate::process::stopping::graph::{Process, ProcessGraph, Role};
+use crate::process::stopping::held_pipes::HeldPipes;
 
 /// How long the reader of a pipe is spared after its last writer has gone. A logger or a compressor
 /// needs that time to write what it has buffered, and then ends by itself.
 pub(super) const PIPE_DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// The time that a [`Role::Relay`] gets to forward a signal to a shell, before the shell's children
-/// get it. A shell whose child ended first would go on with its next command.
+/// The time that a relay or a launcher gets to forward a signal to a shell, before the shell's
+/// children get it. A shell whose child ended first would go on with its next command.
 const RELAY_TIME: Duration = Duration::from_millis(500);
-
-/// What a program does about its children when it is asked to stop.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::process) enum Role {
-    /// It signals no child, and runs a trap only after its foreground child has ended.
-    Shell,
-    /// It forwards TERM to its children, and waits for them, as make and sudo do.
-    Relay,
-    /// It is left to stop its children in its own way.
-    Other,
-}
-
-/// What the rules need to know about one process of a run.
-#[derive(Debug, Clone)]
-pub(in crate::process) struct Process {
-    pub(in crate::process) pid: Pid,
-    /// `None` for the command and for the orphans, which are the children of the supervisor.
-    pub(in crate::process) parent: Option<Pid>,
-    /// `None` if the process has just ended.
-    pub(in crate::process) session: Option<Pid>,
-    pub(in crate::process) role: Role,
-    /// The pipe that is its stdin, unless that is the stdin of `distdbctl`.
-    pub(in crate::process) reads: Option<PathBuf>,
-    /// For a shell, the other pipes that it reads, such as that of a `$(...)`.
-    pub(in crate::process) awaits: Vec<PathBuf>,
-    /// The pipes that it has open only for writing, among those that a process of the run reads.
-    pub(in crate::process) writes: Vec<PathBuf>,
-}
-
-impl Process {
-    pub(in crate::process) fn new(pid: Pid, parent: Option<Pid>) -> Self {
-        Self {
-            pid,
-            parent,
-            session: None,
-            role: Role::Other,
-            reads: None,
-            awaits: Vec::new(),
-            writes: Vec::new(),
-        }
-    }
-}
 
 /// Signals to send now, each process before its children.
 pub(in crate::process) type Deliveries = Vec<(Pid, SignalNumber)>;
@@ -67,35 +28,44 @@ pub(in crate::process) type Deliveries = Vec<(Pid, SignalNumber)>;
 #[derive(Debug)]
 pub(super) struct Recipients {
     command: Pid,
+    /// Whether a stop looks for a trap behind any program, and not only behind a relay.
+    passes_launchers: bool,
     had_term: BTreeSet<Pid>,
     /// The readers of pipes whose signal is held back.
     spared: BTreeMap<Pid, SignalNumber>,
     /// The pipe for which each reader was spared. A shell may redirect its stdin while it finishes.
     spared_for: BTreeMap<Pid, PathBuf>,
-    /// The children of shells below a relay, each with its signal and the time at which that is due.
+    /// The processes below a relay or a launcher, each with its signal and the time when that is due.
     delayed: BTreeMap<Pid, (SignalNumber, BootClockInstant)>,
+    /// The delayed shells behind a launcher. Their children are delayed, too, and any newer child may
+    /// be the trap's.
+    behind_launchers: BTreeSet<Pid>,
     /// The shells that have had the signal while they were reading a pipe other than their stdin.
     blocked_shells: BTreeSet<Pid>,
     /// Each pipe that was seen with a writer, and since when it has had none.
     unwritten_since: BTreeMap<PathBuf, Option<BootClockInstant>>,
+    pub(super) held: HeldPipes,
 }
 
 impl Recipients {
-    pub(super) fn new(command: Pid) -> Self {
+    pub(super) fn new(command: Pid, passes_launchers: bool) -> Self {
         Self {
             command,
+            passes_launchers,
             had_term: BTreeSet::new(),
             spared: BTreeMap::new(),
             spared_for: BTreeMap::new(),
             delayed: BTreeMap::new(),
+            behind_launchers: BTreeSet::new(),
             blocked_shells: BTreeSet::new(),
             unwritten_since: BTreeMap::new(),
+            held: HeldPipes::new(),
         }
     }
 
     /// Whether the signal of a pipe's reader is being held back.
     pub(super) fn spares_any(&self) -> bool {
-        !self.spared.is_empty()
+        !self.spared.is_empty() || self.held.pipes().next().is_some()
     }
 
     /// Whether [`Self::due`] may return a signal even while the command runs.
@@ -108,18 +78,23 @@ impl Recipients {
     pub(super) fn of_stop_signal(
         &mut self,
         now: BootClockInstant,
-        signal: SignalNumber,
+        ForwardedSignal { signal, reach }: ForwardedSignal,
         run: &[Process],
     ) -> Deliveries {
         let mut graph = self.observe(now, run);
+        if reach != SignalReach::ThroughShells {
+            self.held.hold_outputs_of(&[(self.command, signal)], &mut graph);
+            return vec![(self.command, signal)];
+        }
         // A further signal is the user's own, so it also goes to those that have had TERM.
         let earlier = std::mem::take(&mut self.had_term);
         let deliveries = self.descend(now, vec![(self.command, signal)], &mut graph, None);
         self.had_term.extend(earlier);
+        self.held.hold_outputs_of(&deliveries, &mut graph);
         deliveries
     }
 
-    /// Returns the signals that have become due since the stop began (rules 2 and 3).
+    /// Returns the signals that have become due since the stop began (rules 2 to 4).
     pub(super) fn due(
         &mut self,
         now: BootClockInstant,
@@ -130,6 +105,13 @@ impl Recipients {
         let mut roots = std::mem::take(&mut self.spared);
         let overdue = self.delayed.extract_if(.., |_, (_, at)| *at <= now);
         roots.extend(overdue.map(|(pid, (signal, _))| (pid, signal)));
+        let had_term = |pid| self.had_term.contains(&pid);
+        let (readers, kills): (Deliveries, _) = self
+            .held
+            .due(now, &graph, &self.unwritten_since, had_term)
+            .into_iter()
+            .partition(|(_, signal)| *signal == Signal::SIGTERM);
+        roots.extend(readers);
         roots.retain(|pid, _| graph.processes.contains_key(pid));
         self.blocked_shells.retain(|pid| !graph.awaited_by(*pid).is_empty());
         let mut orphans: BTreeSet<_> = run
@@ -145,7 +127,13 @@ impl Recipients {
             orphans.retain(|pid| blocking.contains(pid));
         }
         roots.extend(orphans.into_iter().map(|pid| (pid, Signal::SIGTERM.into())));
-        self.descend(now, roots.into_iter().collect(), &mut graph, command_ended_at)
+        // Take parents first: a shell whose child ended first would go on with its next command.
+        let roots =
+            run.iter().rev().filter_map(|process| roots.remove_entry(&process.pid)).collect();
+        let mut deliveries = self.descend(now, roots, &mut graph, command_ended_at);
+        deliveries.extend(kills);
+        self.held.hold_outputs_of(&deliveries, &mut graph);
+        deliveries
     }
 
     /// Notes which pipes have a writer.
@@ -169,6 +157,8 @@ impl Recipients {
     ) -> Deliveries {
         let mut deliveries = Vec::new();
         while let Some((pid, signal)) = pending.pop() {
+            let is_due_as_orphan = command_ended_at.is_some() && graph.parent_of(pid).is_none();
+            let is_behind_launcher = self.behind_launchers.remove(&pid) && !is_due_as_orphan;
             if self.had_term.contains(&pid) {
                 continue;
             }
@@ -185,29 +175,30 @@ impl Recipients {
             }
             deliveries.push((pid, signal));
             let children = match graph.role_of(pid) {
+                Role::Shell if is_behind_launcher => continue,
                 Role::Shell => self.children_of_shell(pid, graph),
                 // A relay expects other signals to come from a terminal, which sends them to all.
                 Role::Relay if signal != Signal::SIGTERM => graph.children_of(pid),
-                Role::Relay => {
-                    self.delay_below_relay(now + RELAY_TIME, pid, signal, graph);
+                Role::Relay | Role::Wrapper | Role::Other => {
+                    self.delay_below(now + RELAY_TIME, pid, signal, graph);
                     continue;
                 }
-                Role::Other => continue,
             };
             pending.extend(children.iter().map(|child| (*child, signal)));
         }
         deliveries
     }
 
-    /// Schedules the signal for the children of each shell to which `relay` forwards it.
-    fn delay_below_relay(
+    /// Schedules the signal for the children of each shell to which `top` forwards it. A launcher
+    /// may or may not forward it, so the shell behind a launcher is scheduled, too.
+    fn delay_below(
         &mut self,
         at: BootClockInstant,
-        relay: Pid,
+        top: Pid,
         signal: SignalNumber,
         graph: &ProcessGraph<'_>,
     ) {
-        let mut pending = graph.children_of(relay).to_vec();
+        let mut pending = vec![top];
         while let Some(pid) = pending.pop() {
             match graph.role_of(pid) {
                 Role::Shell => {
@@ -215,7 +206,13 @@ impl Recipients {
                     self.delayed.extend(children.iter().map(|child| (*child, (signal, at))));
                 }
                 Role::Relay => pending.extend(graph.children_of(pid)),
-                Role::Other => {}
+                Role::Other if self.passes_launchers => {
+                    let Some(shell) = graph.trap_below(pid, signal) else { continue };
+                    self.delayed.insert(shell, (signal, at));
+                    self.behind_launchers.insert(shell);
+                    pending.push(shell);
+                }
+                Role::Wrapper | Role::Other => {}
             }
         }
     }
@@ -246,83 +243,6 @@ impl Recipients {
             // No writer was ever seen, but the command may have been one until it ended.
             None => command_ended_at,
         };
-        since.is_some_and(|since| now < since + PIPE_DRAIN_TIME)
-    }
-}
-
-/// The processes of a run, indexed so that no rule has to search them.
-struct ProcessGraph<'a> {
-    processes: BTreeMap<Pid, &'a Process>,
-    children: BTreeMap<Pid, Vec<Pid>>,
-    writers: BTreeMap<&'a Path, Vec<Pid>>,
-    /// The results of [`Self::upstream`], because many processes may read one pipe.
-    upstream: BTreeMap<PathBuf, BTreeSet<Pid>>,
-}
-
-impl<'a> ProcessGraph<'a> {
-    fn new(run: &'a [Process]) -> Self {
-        let mut children = BTreeMap::<_, Vec<_>>::new();
-        let mut writers = BTreeMap::<_, Vec<_>>::new();
-        for process in run {
-            if let Some(parent) = process.parent {
-                children.entry(parent).or_default().push(process.pid);
-            }
-            for pipe in &process.writes {
-                writers.entry(pipe.as_path()).or_default().push(process.pid);
-            }
-        }
-        let processes = run.iter().map(|process| (process.pid, process)).collect();
-        Self { processes, children, writers, upstream: BTreeMap::new() }
-    }
-
-    fn role_of(&self, pid: Pid) -> Role {
-        self.processes.get(&pid).map_or(Role::Other, |process| process.role)
-    }
-
-    fn children_of(&self, pid: Pid) -> &[Pid] {
-        self.children.get(&pid).map_or(&[], Vec::as_slice)
-    }
-
-    fn awaited_by(&self, pid: Pid) -> &'a [PathBuf] {
-        self.processes.get(&pid).map_or(&[], |process| &process.awaits)
-    }
-
-    fn stdin_of(&self, pid: Pid) -> Option<&'a Path> {
-        self.processes.get(&pid)?.reads.as_deref()
-    }
-
-    /// Returns the processes through which a stop must travel before `pipe` is closed: its writers,
-    /// their ancestors, the writers of the pipes that these read, and so on.
-    fn upstream(&mut self, pipe: &Path) -> &BTreeSet<Pid> {
-        let Self { processes, writers, upstream, .. } = self;
-        upstream.entry(pipe.to_owned()).or_insert_with(|| {
-            let mut found = BTreeSet::new();
-            let mut pipes = BTreeSet::from([pipe]);
-            let mut pending = writers.get(pipe).cloned().unwrap_or_default();
-            while let Some(pid) = pending.pop() {
-                let Some(process) = processes.get(&pid).filter(|_| found.insert(pid)) else {
-                    continue;
-                };
-                pending.extend(process.parent);
-                if let Some(pipe) = process.reads.as_deref().filter(|pipe| pipes.insert(pipe)) {
-                    pending.extend(writers.get(pipe).into_iter().flatten());
-                }
-            }
-            found
-        })
-    }
-
-    /// Returns what is upstream of each of `pipes` that only orphans and their descendants write. A
-    /// shell's trap would wait for the end of such a pipe, and the orphans' signal for the shell's
-    /// end.
-    fn detached_writers(&mut self, pipes: BTreeSet<&Path>, command: Pid) -> BTreeSet<Pid> {
-        let mut detached = BTreeSet::new();
-        for pipe in pipes {
-            let upstream = self.upstream(pipe);
-            if !upstream.contains(&command) {
-                detached.extend(upstream);
-            }
-        }
-        detached
+        since.is_some_and(|since| now < since + self.held.drain_time_of(pipe))
     }
 }

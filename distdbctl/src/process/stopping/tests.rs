@@ -69,12 +69,16 @@ fn leftovers_are_left_alone_until_the_command_is_known_to_have_ended_by_itself()
 }
 
 #[test]
-fn a_job_waits_for_processes_that_it_cannot_see() {
+fn a_busy_leftover_delays_the_end_of_a_job_for_a_limited_time() {
     let now = BootClockInstant::now();
+    let run = [Process { is_runnable: true, ..Process::new(pid(1), None) }];
     let mut policy = policy(CommandKind::Job, None);
     policy.on_command_ended(now);
     policy.on_command_end_seen();
-    assert!(matches!(policy.next_step(now, &[]), StopStep::Wait(_)));
+    for now in [now, now + LOOK_PAUSE * 9] {
+        assert_eq!(policy.next_step(now, &run), StopStep::Wait(now + LOOK_PAUSE));
+    }
+    assert_eq!(policy.next_step(now + job::LOOKING_MAX, &run), StopStep::Leave);
 }
 
 /// The policy for a command with the pid 0.

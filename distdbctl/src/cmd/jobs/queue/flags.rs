@@ -56,6 +56,9 @@ pub(crate) struct QueueTakeArgs {
     /// With --loop: the longest pause after consecutive failures; default: 1m, or 0 with -n
     #[arg(long, value_name = "DURATION", requires = "repeats", value_parser = duration_or_zero)]
     pub(crate) max_pause: Option<Duration>,
+    /// After a stop signal, let CMD finish its item for at most this long
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration_or_zero)]
+    pub(crate) drain: Duration,
     /// Release the item after this time if the worker loses contact
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,

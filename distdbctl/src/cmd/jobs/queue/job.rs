@@ -5,7 +5,7 @@ use distdb_protocol::client::queue::{Job, Retry};
 
 use crate::cmd::jobs::locking;
 use crate::cmd::jobs::locking::held_lease::HeldLease;
-use crate::cmd::jobs::locking::supervised_child::{ChildOutcome, SupervisedChild};
+use crate::cmd::jobs::locking::supervised_child::{ChildContext, ChildOutcome, SupervisedChild};
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -29,12 +29,14 @@ pub(super) fn work(
         output.note(&format!("item {} was interrupted, and stays in the queue", job.id));
     }
     let is_complete = outcome == ChildOutcome::Ended(CliExitCode::DONE);
-    let is_interrupted = matches!(outcome, ChildOutcome::Interrupted(_));
-    let exit = outcome.exit(&job.item_key())?;
+    // Without --drain, a signal that arrives just after a failure has probably caused it.
+    let is_interrupted = matches!(outcome, ChildOutcome::Interrupted(_))
+        || take.drain.is_zero() && signals.ending().is_some();
+    let exit = outcome.failing_if_interrupted(signals).exit(&job.item_key())?;
     let client = &mut held_lease.another_client();
     let stored = if is_complete {
         run_blocking(job.complete(client))
-    } else if is_interrupted || signals.ending().is_some() {
+    } else if is_interrupted {
         run_blocking(job.release(client))
     } else {
         output.note(&failure_note(job, take, exit));
@@ -57,11 +59,11 @@ fn start(
     held_lease: &HeldLease,
     output: &CliOutputStreams,
 ) -> Result<SupervisedChild, CliError> {
-    let variables = [("DISTDB_ITEM", job.id.clone()), ("DISTDB_TRY", job.attempt.to_string())];
+    let variables = &[("DISTDB_ITEM", job.id.clone()), ("DISTDB_TRY", job.attempt.to_string())];
     let command = UserCommand::job(&take.command);
     let input = Some(job.value.as_bytes());
-    let child =
-        SupervisedChild::begin(command, &variables, input, held_lease.deadlines(), output.style())?;
+    let context = ChildContext { variables, input, job_id: None, drain: take.drain };
+    let child = SupervisedChild::begin(command, context, held_lease.deadlines(), output.style())?;
     if !take.repeats {
         inherited::close_kept();
     }
