@@ -20,6 +20,5 @@ pub(crate) mod signal_number;
 pub(crate) mod signals;
 pub(crate) mod stopping;
 pub(crate) mod terminal;
-pub(crate) mod time_limit;
 mod tree;
 pub(crate) mod waiting;

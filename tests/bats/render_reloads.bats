@@ -85,41 +85,70 @@ cpu_ticks() {
     [ "$ticks" -lt 100 ]
 }
 
-# Each case takes 30 s, so they run side by side.
-@test "a hung check or reload is stopped after 30 s, but only for newer content" {
-    start_single
-    for key in a same late; do ctl put $key 1; done
-    for key in same late; do echo "{{$key}}" >$key.template; done
-    cp same.template hup.template
-    hang='! grep -qx 1 "$DISTDB_FILE" || { echo >>hung; exec tail -f /dev/null; }'
-    began=$SECONDS
-    job render same.template same --reload 'echo >>hung; exec flock -F held tail -f /dev/null'
-    same=$helper
-    job render hup.template hup --reload "$hang"
-    hup=$helper
-    job render late.template late --reload "$hang"
-    job render same.template once --once --reload "$hang"
-    once=$helper
-    job render template reloaded --reload "$hang; cat reloaded >>reloads"
-    job render template checked --check "$hang"
-    eventually has_lines hung 6
-    ctl put a 2
-    ctl put same 1
-    WAIT_SECONDS_MAX=$((30 + WAIT_SECONDS_MAX)) eventually has reloads 2
-    [ $((SECONDS - began)) -ge 30 ]
-    eventually has checked 2
+# A hook that waits for the file `go`, after it has noted the content for which it runs.
+SLOW='cat "$DISTDB_FILE" >>began; until [ -e go ]; do timeout 0.05 tail -f /dev/null; done'
 
-    ctl put late 2
-    eventually has late 2
-    echo new >hup.template
-    kill -HUP "$hup"
-    eventually has hup new
-    [ "$(grep -c 'timed out, and newer content is waiting' said)" = 4 ]
-    kill -0 "$once"
+@test "newer content is checked and written during a reload, and then gets its own" {
+    start_single
+    ctl put a 1
+    job render template file --check '! grep -q bad "$DISTDB_FILE"' --reload "$SLOW; echo >>ended"
+    eventually has began 1
+    for value in 2 bad 3; do
+        ctl put a $value
+        if [ $value = bad ]; then eventually grep -q 'check failed' said; else eventually has file $value; fi
+    done
+    [[ -e .file.reload && ! -e ended ]]
+    touch go
+    eventually has_lines ended 2
+    eventually test ! -e .file.reload
+    [ "$(xargs <began)" = '1 3' ]
+}
+
+@test "a stop reaches a reload beside a check, and the reload stays pending" {
+    start_single
+    ctl put a 1
+    job render template file --reload "trap 'touch stopped; exit' TERM; $SLOW" \
+        --check "grep -q 1 \"\$DISTDB_FILE\" || { $SLOW; }"
+    eventually has began 1
+    ctl put a 2
+    eventually has_lines began 2
+    kill "$helper"
+    refute wait "$helper"
+    [[ -e stopped && -e .file.reload && $(<file) == 1 ]]
+}
+
+# Each case takes 30 s, so they run side by side.
+@test "after 30 s, newer content stops a hung check, but no reload" {
+    start_single
+    for key in a same; do ctl put $key 1; done
+    echo '{{same}}' >same.template
+    hang='! grep -qx 2 "$DISTDB_FILE" || { echo >>hung; exec tail -f /dev/null; }'
+    job render template file --check "$hang" --reload "$SLOW; echo >>ended"
+    eventually has began 1
+    began=$SECONDS
+    ctl put a 2
+    ctl put same 2
+    job render same.template same --check 'echo >>hung; exec flock -F held tail -f /dev/null'
+    eventually has_lines hung 2
+    ctl put a 3
+    WAIT_SECONDS_MAX=$((30 + WAIT_SECONDS_MAX)) eventually has file 3
+    [ $((SECONDS - began)) -ge 30 ]
+    [ "$(grep -c 'timed out, and newer content is waiting' said)" = 1 ]
     refute flock -n held true
-    # A stop signal still reaches an overdue reload.
-    kill "$same"
-    eventually flock -n held true
+    touch go
+    eventually has_lines ended 2
+    [ "$(xargs <began)" = '1 3' ]
+}
+
+@test "a reload that ends during a check is noticed" {
+    start_single
+    ctl put a 1
+    job render template file --reload "$SLOW; echo \$\$ >>ended" --check '[ ! -e file ] || {
+        touch go; until [ -s ended ] && [ ! -e "/proc/$(head -n 1 ended)" ]; do :; done; }'
+    eventually has began 1
+    ctl put a 2
+    eventually has_lines ended 2
+    eventually test ! -e .file.reload
 }
 
 @test "an interrupted check or reload is not done, even if it exits with 0" {

@@ -20,7 +20,6 @@ use crate::process::helper::{ChildSetup, dry_run, not_run};
 use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::process::stopping::CommandKind;
-use crate::process::time_limit::CommandTimeLimit;
 
 /// Warns if systemd expects `sd_notify` messages from this service, because they don't work for a
 /// command that runs under distdbctl. By default, systemd accepts them only from the main process,
@@ -116,16 +115,13 @@ impl<'a> ChildCommandRunner<'a> {
         Ok(self.start(self.words, setup, no_variables, Stdio::inherit())?.finish())
     }
 
-    /// Runs the command line `words` once, instead of the command that this runner was created
-    /// with. Stops it, and returns `None`, if it runs longer than `limit` allows.
-    pub(crate) fn run_with_limit(
+    /// Starts the command line `words`, instead of the command that this runner was created with.
+    pub(crate) fn start_other(
         &self,
         words: &[OsString],
         variables: &[(&str, impl AsRef<OsStr>)],
-        limit: CommandTimeLimit<'_>,
-    ) -> Result<Option<CliExitCode>, CliError> {
-        let mut hook = self.start(words, ChildSetup::new(self.style), variables, Stdio::null())?;
-        Ok(limit.enforce(&mut hook, &CliOutputStreams::with_style(self.style)))
+    ) -> Result<DirectCommand, CliError> {
+        self.start(words, ChildSetup::new(self.style), variables, Stdio::null())
     }
 
     fn start(

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::cmd::jobs::key_follower::KeyFollower;
 use crate::cmd::jobs::render::content::RenderContent;
 use crate::cmd::jobs::render::hooks::RenderHooks;
-use crate::cmd::jobs::render::output_file::{RenderOutputFile, RenderWriteOutcome};
+use crate::cmd::jobs::render::output_file::RenderOutputFile;
 use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::connect::change_watcher::ChangeWaitOutcome;
 use crate::error::exit::CliExitCode;
@@ -23,7 +23,7 @@ use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::process::child::{self, ChildCommandRunner};
-use crate::process::signals::{self, UnixSignalReader};
+use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::template::render_error::RenderError;
 
 pub(crate) use flags::RenderArgs;
@@ -51,13 +51,16 @@ pub(crate) fn render(
         args,
         content: RenderContent::new(args, template, keys, signals),
         target,
-        hooks: RenderHooks::new(runner, args.command_timeout),
+        hooks: RenderHooks::new(runner, args.command_timeout, output.style()),
         signals,
         is_first: true,
         retry: None,
         last_warning: None,
     };
-    if args.once { render_loop.once(output) } else { render_loop.follow(output) }
+    let end = if args.once { render_loop.once(output) } else { render_loop.follow(output) };
+    // The marker file stays, so the next `render` repeats a reload that ends only here.
+    render_loop.hooks.await_reload(&mut || false);
+    end.map(ProcessTermination::reach)
 }
 
 /// The state that `render` keeps between passes. A pass reads the keys and updates the output file.
@@ -76,35 +79,42 @@ struct RenderLoop<'a> {
 }
 
 impl RenderLoop<'_> {
-    fn once(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
+    fn once(&mut self, output: &mut CliOutputStreams) -> Result<ProcessTermination, CliError> {
         let text = self.fill(output).map_err(RenderError::into_cli_error)?;
-        Ok(match self.target.update(&text, &mut self.hooks, &mut || false, output)? {
-            RenderWriteOutcome::Done => CliExitCode::DONE,
-            RenderWriteOutcome::ReloadFailed(exit) => exit,
-            RenderWriteOutcome::Rejected(exit) => {
-                if let Some(signal) = self.signals.ending() {
-                    return Ok(signals::die_of(signal));
-                }
-                output.note(&self.rejection(exit));
-                CliExitCode::FOUND_SOMETHING
-            }
-        })
+        let verdict = self.target.update(&text, &mut self.hooks, &mut || false, output)?;
+        if verdict == CliExitCode::DONE {
+            let exit = self.target.reload_if_due(&mut self.hooks, &mut || false)?;
+            return Ok(ProcessTermination::With(exit));
+        }
+        // An earlier text may have been written without a successful reload.
+        if self.signals.ending().is_none() {
+            self.target.reload_if_due(&mut self.hooks, &mut || false)?;
+        }
+        if let Some(signal) = self.signals.ending() {
+            return Ok(ProcessTermination::By(signal));
+        }
+        output.note(&self.rejection(verdict));
+        Ok(ProcessTermination::With(CliExitCode::FOUND_SOMETHING))
     }
 
-    /// Renders the template, which may take seconds. No hook is running, so a signal need not wait.
+    /// Renders the template, which may take seconds. A signal has to wait only if a reload must get it.
     fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
+        if self.hooks.is_reloading() {
+            return self.content.fill(output);
+        }
         self.signals.killable(|| self.content.fill(output))
     }
 
-    fn follow(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
+    fn follow(&mut self, output: &mut CliOutputStreams) -> Result<ProcessTermination, CliError> {
         self.signals.keep_hangups();
         loop {
             let cause = self.wait(output)?;
             if let ChangeWaitOutcome::Interrupted(signal) = cause {
-                return Ok(signals::die_of(signal));
+                return Ok(ProcessTermination::By(signal));
             }
             let has_hung_up = self.content.take_hangup(output);
-            let is_restored = self.target.restore(output);
+            // A running reload may have moved the file away.
+            let is_restored = !self.hooks.is_reloading() && self.target.restore(output);
             // Render even without a change if it is time for a retry. Also do the first render at
             // once if the user allows stale data. Normally it waits for the watches to start, which
             // needs a quorum.
@@ -136,66 +146,97 @@ impl RenderLoop<'_> {
         Ok(cause)
     }
 
-    /// Renders the template and updates the output file, or prints why it can't. Returns an error
-    /// only if retrying would not help.
+    /// Renders the template, updates the output file and runs the reload, or prints why it can't.
+    /// Returns an error only if retrying would not help.
     fn pass(&mut self, output: &mut CliOutputStreams) -> Result<(), CliError> {
         let pause =
             self.retry.take().map_or(RETRY_PAUSES.0, |(_, pause)| RETRY_PAUSES.1.min(pause * 2));
         let file = self.target.name();
-        let (warning, needs_retry) = match self.fill(output) {
+        let is_written = match self.fill(output) {
             Ok(text) => {
-                let warning = self.deliver(&text, output)?;
-                let has_failed = warning.is_some();
-                (warning, has_failed)
+                let written = self.write(&text, output);
+                self.retry_after_failure(written, pause, output)?
+            }
+            Err(RenderError::Read(error)) if self.hooks.is_reloading() => {
+                self.content.tolerate(error, output)?;
+                false
             }
             Err(RenderError::Read(error)) => return self.content.tolerate(error, output),
             Err(RenderError::Template(error)) if self.is_first => return Err(error),
             Err(RenderError::Template(error) | RenderError::Data(error)) => {
-                let written = self.target.written().map(<[u8]>::to_vec);
-                let is_newer_waiting =
-                    &mut || self.content.has_changed_from(written.as_deref(), output);
-                let reloaded = self.target.reload_if_due(&self.hooks, is_newer_waiting);
-                (Some(format!("{error}; {file} stays as it is")), reloaded != Ok(CliExitCode::DONE))
+                self.warn(format!("{error}; {file} stays as it is"), output);
+                false
             }
         };
-        self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
-        if warning != self.last_warning {
-            output.note(&warning.clone().unwrap_or(format!("{file} is up to date again")));
+        // Run a pending reload in any case: an earlier text may have had no successful one.
+        let reloaded = self.reload(output);
+        if is_written {
+            let is_current = self.retry_after_failure(reloaded, pause, output)?;
+            if is_current && !self.hooks.is_reloading() && self.last_warning.take().is_some() {
+                output.note(&format!("{file} is up to date again"));
+            }
+        } else if reloaded != Ok(None) {
+            self.retry = Some((Instant::now() + pause, pause));
         }
         self.is_first = false;
-        self.last_warning = warning;
         Ok(())
     }
 
-    /// Runs `--check` on the rendered `text`, writes the output file, and runs `--reload`. Returns
-    /// a warning if one of these steps failed, but may succeed on a retry.
-    fn deliver(
+    /// Runs `--check` on the rendered `text`, and writes the output file. Returns a warning if the
+    /// check has failed.
+    fn write(
         &mut self,
         text: &[u8],
         output: &mut CliOutputStreams,
     ) -> Result<Option<String>, CliError> {
         let notes = CliOutputStreams::with_style(output.style());
-        // Remember the answer, because a pending reload may follow a check that was stopped.
-        let mut is_outdated = false;
-        let is_newer_waiting = &mut || {
-            is_outdated = is_outdated || self.content.has_changed_from(Some(text), &notes);
-            is_outdated
-        };
-        match self.target.update(text, &mut self.hooks, is_newer_waiting, output) {
-            Ok(RenderWriteOutcome::Done) => Ok(None),
-            Ok(RenderWriteOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
-            Ok(RenderWriteOutcome::ReloadFailed(exit)) => {
-                Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
-            }
+        let is_newer_waiting = &mut || self.content.has_changed_from(text, &notes);
+        let verdict = self.target.update(text, &mut self.hooks, is_newer_waiting, output)?;
+        Ok((verdict != CliExitCode::DONE).then(|| self.rejection(verdict)))
+    }
+
+    /// Runs or awaits a pending reload, but only until the next pass is due. Returns a warning if the
+    /// reload has failed.
+    fn reload(&mut self, output: &CliOutputStreams) -> Result<Option<String>, CliError> {
+        if self.signals.ending().is_some() {
+            return Ok(None);
+        }
+        let is_retry_due = || self.retry.is_some_and(|(at, _)| at <= Instant::now());
+        let is_pass_due = &mut || self.content.has_change(output) || is_retry_due();
+        let code = self.target.reload_if_due(&mut self.hooks, is_pass_due)?.code();
+        Ok((code != 0).then(|| format!("the reload failed with exit code {code}; retrying")))
+    }
+
+    /// Takes the `outcome` of a step, and returns whether it is a success. After a failure that may
+    /// pass, it warns, and plans a retry after `pause`.
+    fn retry_after_failure(
+        &mut self,
+        outcome: Result<Option<String>, CliError>,
+        pause: Duration,
+        output: &CliOutputStreams,
+    ) -> Result<bool, CliError> {
+        let warning = match outcome {
+            Ok(None) => return Ok(true),
+            Ok(Some(warning)) => warning,
             // In the first pass, an unwritable file is a configuration error. Later it is probably
             // temporary, such as a full disk.
             Err(error)
                 if error.code == CliErrorCode::Own(LocalErrorCode::Output) && !self.is_first =>
             {
-                Ok(Some(error.message))
+                error.message
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
+        };
+        self.warn(warning, output);
+        self.retry = Some((Instant::now() + pause, pause));
+        Ok(false)
+    }
+
+    fn warn(&mut self, warning: String, output: &CliOutputStreams) {
+        if self.last_warning.as_ref() != Some(&warning) {
+            output.note(&warning);
         }
+        self.last_warning = Some(warning);
     }
 
     fn rejection(&self, exit: CliExitCode) -> String {

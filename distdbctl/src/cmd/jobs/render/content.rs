@@ -26,7 +26,7 @@ pub(super) struct RenderContent<'a> {
     hello: Option<Hello>,
     /// Whether the template was ever filled. Only the first time, omitted keys are reported.
     was_filled: bool,
-    /// Whether [`Self::has_changed_from`] has seen a change that [`Self::wait`] must still report.
+    /// Whether a change was seen while a hook ran, which [`Self::wait`] must still report.
     has_unreported_change: bool,
 }
 
@@ -93,22 +93,28 @@ impl<'a> RenderContent<'a> {
         filled
     }
 
-    /// Whether a change since the last rendering yields valid content other than `text`.
+    /// Whether [`Self::wait`] has a change to report.
     ///
     /// This is called while a hook runs, so it leaves unread the signals that the hook must get. It
-    /// reports no errors: the pass that follows the hook meets them again.
-    pub(super) fn has_changed_from(
-        &mut self,
-        text: Option<&[u8]>,
-        output: &CliOutputStreams,
-    ) -> bool {
-        let has_hung_up = self.take_hangup(output);
-        if !has_hung_up && !self.keys.take_change().unwrap_or(false) {
+    /// reports no errors: the next pass meets them again.
+    pub(super) fn has_change(&mut self, output: &CliOutputStreams) -> bool {
+        self.take_change(output) || self.has_unreported_change
+    }
+
+    fn take_change(&mut self, output: &CliOutputStreams) -> bool {
+        let has_changed = self.take_hangup(output) || self.keys.take_change().unwrap_or(false);
+        self.has_unreported_change |= has_changed;
+        has_changed
+    }
+
+    /// Like [`Self::has_change`], but whether a change since the last rendering yields valid content
+    /// other than `text`.
+    pub(super) fn has_changed_from(&mut self, text: &[u8], output: &CliOutputStreams) -> bool {
+        if !self.take_change(output) {
             return false;
         }
-        self.has_unreported_change = true;
         match self.fill(output) {
-            Ok(newest) => Some(newest.as_slice()) != text,
+            Ok(newest) => newest != text,
             Err(RenderError::Read(_)) => {
                 // The restart of the watches counts as a change, so the read is repeated.
                 self.keys.rest(RETRY_PAUSES.0);

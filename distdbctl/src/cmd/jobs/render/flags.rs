@@ -25,8 +25,8 @@ pub(crate) struct RenderArgs {
     /// A shell command to run after the file has changed
     #[arg(long, value_name = "CMD", value_parser = shell_line)]
     pub(crate) reload: Option<String>,
-    /// Stop a check or a reload that runs for this long; it counts as failed; default: 30s, but
-    /// only once newer content is waiting
+    /// Stop a check or a reload that runs for this long; it counts as failed; default: no limit,
+    /// but a check is stopped after 30s once newer content is waiting
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) command_timeout: Option<Duration>,
     /// The permissions of the file, such as 640; default: those that it has, or 600

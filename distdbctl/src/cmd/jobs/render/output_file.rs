@@ -30,10 +30,8 @@ pub(super) struct RenderOutputFile<'a> {
     /// The last known owner and mode of the output file. If someone deletes the file, `render`
     /// recreates it with these.
     seen: FilePermissions,
-    /// Whether the user's `--reload` command still has to run. It is set when that command fails,
-    /// and when new text is written to a stream such as stdout.
-    ///
-    /// Regular files don't set it when written. They get a marker file on disk, [`reload_marker`].
+    /// Whether the user's `--reload` command has to start again: it has failed, or new text was
+    /// written since it last started. For a regular file, [`reload_marker`] also says that.
     is_reload_due: bool,
     /// Whether the last run of the user's `--reload` command removed the output file, for example
     /// by moving it elsewhere.
@@ -49,15 +47,6 @@ enum RenderOutputFileKind {
     Stdout,
     /// Another open descriptor, such as `/dev/fd/3`.
     Stream,
-}
-
-/// The result of updating the output file with a rendered text.
-#[derive(Debug)]
-pub(super) enum RenderWriteOutcome {
-    Done,
-    /// The `--check` command failed, and nothing was written.
-    Rejected(CliExitCode),
-    ReloadFailed(CliExitCode),
 }
 
 impl<'a> RenderOutputFile<'a> {
@@ -107,20 +96,15 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Returns the last text that was written to the output.
-    pub(super) fn written(&self) -> Option<&[u8]> {
-        self.written.as_deref()
-    }
-
     /// Writes the rendered `text` to the output, unless that is up to date or the user's `--check`
-    /// command rejects the text. Then runs the `--reload` command if a reload is pending.
+    /// command rejects the text. Returns the exit code of that command, or success if it did not run.
     pub(super) fn update(
         &mut self,
         text: &[u8],
         hooks: &mut RenderHooks<'_>,
         is_newer_waiting: NewerContentProbe<'_>,
         output: &mut CliOutputStreams,
-    ) -> Result<RenderWriteOutcome, CliError> {
+    ) -> Result<CliExitCode, CliError> {
         let verdict = match self.kind {
             RenderOutputFileKind::File => self.replace(text, hooks, is_newer_waiting)?,
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => {
@@ -130,16 +114,8 @@ impl<'a> RenderOutputFile<'a> {
         if verdict == CliExitCode::DONE {
             self.written = Some(text.to_vec());
             self.is_missing();
-        } else if hooks.runner.signals.ending().is_some() {
-            return Ok(RenderWriteOutcome::Rejected(verdict));
         }
-        // Run a pending `--reload` even if `--check` has rejected this text. An earlier text may
-        // have been written without a successful reload.
-        Ok(match (verdict, self.reload_if_due(hooks, is_newer_waiting)?) {
-            (CliExitCode::DONE, CliExitCode::DONE) => RenderWriteOutcome::Done,
-            (CliExitCode::DONE, reload) => RenderWriteOutcome::ReloadFailed(reload),
-            (verdict, _) => RenderWriteOutcome::Rejected(verdict),
-        })
+        Ok(verdict)
     }
 
     /// Recreates a deleted output file with its last text, without contacting a node. Returns
@@ -150,9 +126,9 @@ impl<'a> RenderOutputFile<'a> {
     pub(super) fn restore(&mut self, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;
-        let outcome = self
-            .prepare(text)
-            .and_then(|file| if needs_reload { self.install(file) } else { file.finish() });
+        let prepared = self.prepare(text);
+        let outcome =
+            prepared.and_then(|file| if needs_reload { self.install(file) } else { file.finish() });
         match &outcome {
             Ok(()) if needs_reload => {
                 output.note(&format!("{} was deleted; writing it again", self.name()));
@@ -178,18 +154,32 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Runs the `--reload` command if a reload is pending. Returns its exit code, or success if
-    /// none ran.
+    /// Runs the `--reload` command until the text that was written last has had its reload. Returns
+    /// the last exit code; success also if none ran, or if it still runs once
+    /// `is_newer_waiting`.
     pub(super) fn reload_if_due(
         &mut self,
-        hooks: &RenderHooks<'_>,
+        hooks: &mut RenderHooks<'_>,
         is_newer_waiting: NewerContentProbe<'_>,
     ) -> Result<CliExitCode, CliError> {
+        let Some(line) = &self.args.reload else { return Ok(CliExitCode::DONE) };
         let mark =
             (self.kind == RenderOutputFileKind::File).then(|| reload_marker(&self.args.file));
-        let is_due = self.is_reload_due || mark.as_deref().is_some_and(Path::exists);
-        let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
-        let exit = hooks.reload(line, &self.args.file, is_newer_waiting)?;
+        let exit = loop {
+            if !hooks.is_reloading() {
+                if !self.is_reload_due && !mark.as_deref().is_some_and(Path::exists) {
+                    return Ok(CliExitCode::DONE);
+                }
+                hooks.start_reload(line, &self.args.file)?;
+                self.is_reload_due = false;
+            }
+            let Some(exit) = hooks.await_reload(is_newer_waiting) else {
+                return Ok(CliExitCode::DONE);
+            };
+            if !self.is_reload_due || hooks.runner.signals.ending().is_some() {
+                break exit;
+            }
+        };
         self.is_reload_due = exit != CliExitCode::DONE || hooks.runner.signals.ending().is_some();
         self.was_removed_by_reload = self.is_missing();
         // After a successful reload, delete the marker file that says "a reload is pending". It may
@@ -207,7 +197,7 @@ impl<'a> RenderOutputFile<'a> {
     /// nothing if the file already has this text and the requested permissions. Returns the exit
     /// code of `--check`, or success if it did not run.
     fn replace(
-        &self,
+        &mut self,
         text: &[u8],
         hooks: &mut RenderHooks<'_>,
         is_newer_waiting: NewerContentProbe<'_>,
@@ -292,12 +282,13 @@ impl<'a> RenderOutputFile<'a> {
         hooks.check(line, path, is_newer_waiting)
     }
 
-    fn install(&self, file: AtomicFile) -> Result<(), CliError> {
+    fn install(&mut self, file: AtomicFile) -> Result<(), CliError> {
         let mark = &reload_marker(&self.args.file);
         if self.args.reload.is_some() && !mark.exists() {
             let made = File::create_new(mark).and_then(|_| sync_name(mark));
             made.map_err(|error| unwritable(mark, &error))?;
         }
+        self.is_reload_due = true;
         file.finish_or_overwrite(self.args.rights())
     }
 }
