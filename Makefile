@@ -307,8 +307,9 @@ nginx: ## let a real nginx, configured by register and render, serve through res
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
-services: ## reload, restart and stop real nginx, Apache, PostgreSQL, gunicorn, Celery and npm under load, with and without distdb; 3 minutes; ONLY=PATTERN
-	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats parallel curl jq nginx apache2 xz initdb node npm venv
+services: ## reload, restart and stop real servers under load, and end and stop real jobs, with and without distdb; 5 minutes; ONLY=PATTERN
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats parallel curl jq nginx apache2 xz initdb node npm venv \
+	    rclone rsync tmux gpg-agent ssh sshd java tomcat ansible-playbook pgrep
 	$(if $(DISTDB_BIN),,$(BUILD_DEV_PROGRAMS) --bin distdbd --bin distdbctl)
 	python_programs=$$(tests/services/install.sh tests/services/requirements.txt); \
 	PATH="$$python_programs:$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" \
