@@ -29,6 +29,20 @@ prepare() {
     expect 65 ctl exec nul/ -- true
 }
 
+@test "exec protects what makes a program load code, and export also what a shell would use" {
+    for name in ENV EDITOR VISUAL PAGER PS1 PS2 PROMPT_COMMAND PYTHONSTARTUP LD_SDK_KEY GIT_SSH_PORT; do
+        echo "${name,,}: production" | ctl apply - app/ --from yaml --prune
+        [ "$(ctl exec app/ --upper -- printenv $name)" = production ]
+        expect 65 ctl export app/ --upper --format env
+        [[ $stderr == *"--allow $name" ]]
+    done
+    for name in PS4 BASH_ENV LD_AUDIT LD_LIBRARY_PATH GIT_SSH_COMMAND LUA_INIT_5_4; do
+        echo "$name: x" | ctl apply - app/ --from yaml --prune
+        expect 65 ctl exec app/ -- true
+        expect 65 ctl export app/ --format env
+    done
+}
+
 @test "exec --restart ends the old processes first, and outlasts bad keys" {
     ctl put app/A_B 1
     expect 9 ctl exec app/ --restart -- sh -c 'exit 9'

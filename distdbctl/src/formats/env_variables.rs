@@ -12,13 +12,21 @@ use crate::error::CliError;
 use crate::formats::excerpt;
 
 /// The variables that a key may set only with `--allow`, because they would let the key's writer
-/// choose what code runs. A trailing `*` matches any suffix.
-const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS0 PS1 PS2 PS4 \
-    PROMPT_COMMAND ZDOTDIR EDITOR VISUAL PAGER LESSOPEN LD_* GCONV_PATH GLIBC_TUNABLES LOCPATH \
-    NLSPATH OPENSSL_CONF OPENSSL_ENGINES OPENSSL_MODULES XDG_CONFIG_* PYTHONPATH PYTHONHOME \
-    PYTHONSTARTUP PYTHONUSERBASE PYTHONWARNINGS PERL5* PERLLIB RUBYLIB RUBYOPT LUA_* PHPRC \
-    NODE_OPTIONS NODE_PATH CLASSPATH JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS \
-    DOTNET_STARTUP_HOOKS GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
+/// choose what code a program loads, even if it is not interactive. A trailing `*` matches any
+/// suffix. The variables of ld.so(8) are listed by name, since applications use `LD_` too.
+const PROTECTED: &str = "PATH HOME SHELL IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS4 ZDOTDIR \
+    LESSOPEN LD_ASSUME_KERNEL LD_AUDIT* LD_BIND_* LD_DEBUG* LD_DYNAMIC_WEAK LD_HWCAP_MASK \
+    LD_LIBRARY_* LD_ORIGIN_PATH LD_PRELOAD* LD_PROFILE* LD_RUN_PATH LD_TRACE_* GCONV_PATH \
+    GLIBC_TUNABLES LOCPATH NLSPATH OPENSSL_CONF OPENSSL_ENGINES OPENSSL_MODULES XDG_CONFIG_* \
+    PYTHONPATH PYTHONHOME PYTHONUSERBASE PYTHONWARNINGS PERL5* PERLLIB RUBYLIB RUBYOPT LUA_INIT* \
+    LUA_PATH* LUA_CPATH* PHPRC NODE_OPTIONS NODE_PATH CLASSPATH JAVA_TOOL_OPTIONS \
+    JDK_JAVA_OPTIONS _JAVA_OPTIONS DOTNET_STARTUP_HOOKS GIT_SSH GIT_SSH_COMMAND GIT_CONFIG* \
+    GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
+
+/// The further variables that need `--allow` in a .env file. An interactive shell may read that
+/// file, and pass its variables on to any program.
+const PROTECTED_IN_FILE: &str =
+    "ENV PS0 PS1 PS2 PROMPT_COMMAND EDITOR VISUAL PAGER PYTHONSTARTUP LD_* LUA_* GIT_SSH*";
 
 /// Variables whose values bash, dash or zsh evaluate as arithmetic, even if they are quoted. That
 /// can run a command: `RANDOM='a[$(cmd)]'` runs `cmd`. So does `RANDOM=x` if the variable `x` holds
@@ -61,11 +69,21 @@ impl EnvNamingFlags {
         prefix: &str,
         values: &BTreeMap<Key, Vec<u8>>,
     ) -> Result<BTreeMap<String, OsString>, CliError> {
+        self.variables_except(&[PROTECTED], prefix, values)
+    }
+
+    /// Like [`Self::variables`], with the given lists of `protected` names.
+    fn variables_except(
+        &self,
+        protected: &[&str],
+        prefix: &str,
+        values: &BTreeMap<Key, Vec<u8>>,
+    ) -> Result<BTreeMap<String, OsString>, CliError> {
         // An empty key such as `app/` only marks a folder, as in Consul and etcd's version 2.
         let is_marker = |key: &Key, value: &[u8]| key.as_str() == prefix && value.is_empty();
         let mut keys = BTreeMap::new();
         for (key, value) in values.iter().filter(|(key, value)| !is_marker(key, value)) {
-            let name = self.name(key, prefix)?;
+            let name = self.name(key, prefix, protected)?;
             check_value(key, &name, value)?;
             if let Some(other) = keys.insert(name.clone(), key) {
                 let message = format!("{other} and {key} would both set {name}");
@@ -82,12 +100,14 @@ impl EnvNamingFlags {
             .collect())
     }
 
-    /// Formats variables as a .env file. Fails if a shell could not read a name, or if a value
-    /// could make it run a command and `--allow` does not name that variable.
+    /// Formats keys as a .env file. Fails as [`Self::variables`] does, and also if a shell could
+    /// not read a name, or if a variable could make it run a command and `--allow` omits it.
     pub(crate) fn to_file(
         &self,
-        variables: &BTreeMap<String, OsString>,
+        prefix: &str,
+        values: &BTreeMap<Key, Vec<u8>>,
     ) -> Result<String, CliError> {
+        let variables = &self.variables_except(&[PROTECTED, PROTECTED_IN_FILE], prefix, values)?;
         let names = BTreeSet::from_iter(variables.keys().cloned());
         for (name, value) in variables {
             if name.starts_with(|c: char| c.is_ascii_digit()) {
@@ -106,7 +126,7 @@ impl EnvNamingFlags {
         quoted_lines(variables)
     }
 
-    fn name(&self, key: &Key, prefix: &str) -> Result<String, Failure> {
+    fn name(&self, key: &Key, prefix: &str, protected: &[&str]) -> Result<String, Failure> {
         let rest = key.as_str().strip_prefix(prefix).unwrap_or_default();
         let name = rest.replace(['/', '-', '.'], "_");
         let name = if self.upper { name.to_ascii_uppercase() } else { name };
@@ -115,12 +135,13 @@ impl EnvNamingFlags {
         let matches = |pattern: &str| {
             pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
         };
+        let is_protected = protected.iter().flat_map(|list| list.split(' ')).any(matches);
         let key = excerpt::key(key.as_str());
         let (why, hint) = if rest.starts_with('/') {
             ("has a slash right after the prefix".to_owned(), "add it to the prefix".to_owned())
         } else if !is_valid {
             ("gives no valid name for a variable".to_owned(), "rename or move it".to_owned())
-        } else if PROTECTED.split(' ').any(matches) && !self.allow.contains(&name) {
+        } else if is_protected && !self.allow.contains(&name) {
             (
                 format!("would set {name}, which is protected"),
                 format!("move it, or add --allow {name}"),

@@ -155,7 +155,7 @@ fn export_variables(
         Ok(())
     })?;
     binary_keys::refuse_as_variables(client, &prefix)?;
-    let text = naming.to_file(&naming.variables(&prefix, &values)?)?;
+    let text = naming.to_file(&prefix, &values)?;
     output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
