@@ -166,8 +166,8 @@ puts() {
     echo '{{#each services/web}}{{key}}={{value}};{{/each}}{{#each none}}x{{/each}}' >template
     [ "$(ctl render template - --once)" = 'a=1;' ]
     ctl delete services/web/a
-    expect 65 ctl render template - --once
-    [[ -z $output && $stderr == *services/web-admin/b* ]]
+    expect 0 ctl render template - --once
+    [[ -z $output && -z $stderr ]]
 }
 
 @test "watch of a key that ends in a slash watches the prefix" {

@@ -12,7 +12,7 @@ use distdb_protocol::ops::keys::Selection;
 
 use crate::cmd::prefix_checks;
 use crate::error::CliError;
-use crate::formats::{excerpt, template_syntax};
+use crate::formats::template_syntax;
 
 /// The maximum number of missing keys that an error message lists.
 const MISSING_MAX: usize = 5;
@@ -131,10 +131,11 @@ impl PlainTemplate {
             _ if tag.starts_with('#') => {
                 let prefix =
                     tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
-                check_prefix(prefix).map_err(|error| error.to_string())?;
-                self.runs.push((Some(prefix.to_owned()), Vec::new()));
+                let folder = prefix_checks::folder_of(prefix);
+                check_prefix(&folder).map_err(|error| error.to_string())?;
+                self.runs.push((Some(folder.clone()), Vec::new()));
                 let suspicion = template_syntax::in_prefix(prefix);
-                return Ok(suspicion.map(|why| (Selection::Prefix(prefix.to_owned()), why)));
+                return Ok(suspicion.map(|why| (Selection::Prefix(folder), why)));
             }
             (_, is_in_block) => {
                 let key = Key::try_from(tag).map_err(|error| error.to_string())?;
@@ -198,7 +199,7 @@ impl PlainTemplate {
         for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {
                 None => vec![Default::default()],
-                Some(prefix) => entries_of_block(prefix, values)?,
+                Some(prefix) => entries_of_block(prefix, values),
             };
             for (own_name, own_value) in turns {
                 for part in parts {
@@ -259,24 +260,13 @@ fn after_own_line<'a>(before: &[u8], after: &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Returns the keys that `{{#each PREFIX}}` goes through, each without the prefix and with its
-/// value. A prefix such as `web` means the folder `web/`, and must not match only other keys.
+/// value.
 fn entries_of_block<'a>(
     prefix: &str,
     values: &'a BTreeMap<Key, Vec<u8>>,
-) -> Result<Vec<(&'a str, &'a [u8])>, CliError> {
-    let below = |prefix: String| {
-        let from = values.range((Key::try_from(&*prefix).map_or(Unbounded, Included), Unbounded));
-        from.map_while(move |(key, value)| Some((key.as_str().strip_prefix(&prefix)?, &**value)))
-    };
-    let folder = prefix_checks::folder_of(prefix);
-    let entries: Vec<_> = below(folder.clone()).collect();
-    let other = below(prefix.to_owned()).next().filter(|_| entries.is_empty());
-    let Some((rest, _)) = other else { return Ok(entries) };
-    let other = excerpt::key(&format!("{prefix}{rest}"));
-    let message = format!("#each {prefix} means {folder}, which has no keys, but {other} exists");
-    let hint =
-        format!("write {folder} if the loop may be empty, or select other keys with --jinja");
-    Err(Failure::bad_request(message).with_hint(hint).into())
+) -> Vec<(&'a str, &'a [u8])> {
+    let from = values.range((Key::try_from(prefix).map_or(Unbounded, Included), Unbounded));
+    from.map_while(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value))).collect()
 }
 
 fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
@@ -311,6 +301,7 @@ mod tests {
             ("{{port}} {{#each web}}\n{{key}}{{/each}}\n", "80 \na\nb\n"),
             ("{{#each none/}}\n{{gone}}\n{{/each}}", ""),
             ("up {{{#each web/}}server {{key}};{{/each}}}", "up {server a;server b;}"),
+            ("{{#each we}}{{key}}{{/each}}", ""),
             ("{{#each web/}}{{{/each}}", "{{"),
             ("{{$x (y)}} {{#each $x (}}{{value}}{{/each}}", "4 4"),
         ] {
@@ -327,7 +318,6 @@ mod tests {
             ("{{/each}}", "line 1: {{/each}} without"),
             ("{{#each a}}{{#each b}}", "line 1: blocks can't be nested"),
             ("{{#if a}}", "line 1: the only block is"),
-            ("{{#each we}}{{/each}}", "#each we means we/, which has no keys, but web/a exists"),
             ("{{}}", "line 1: "),
             ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
             ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` and `in` are not"),
