@@ -82,8 +82,8 @@ fn read_value() -> Result<Value, CliError> {
         CliError::new(LocalErrorCode::Input, format!("can't read stdin: {error}"))
     })?;
     if bytes.is_empty() && !stdin().is_terminal() {
-        let hint = "check the command that should give the value, or pass VALUE as an argument of \
-                    its own, with '' for an empty one";
+        let hint = "check the command that should give the value; if it may be empty, pass it as \
+                    an argument, as in put KEY -- \"$(...)\"";
         return Err(Failure::bad_request("stdin is empty, so nothing was stored")
             .with_hint(hint)
             .into());

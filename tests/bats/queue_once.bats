@@ -36,6 +36,17 @@ load jobs
     [ -z "$(ctl queue list others)" ]
 }
 
+@test "an empty stdin is pushed only if it is the item of queue take" {
+    ctl queue push jobs.failed ''
+    expect 65 ctl queue take jobs.failed -- sh -c 'false | "$0" queue push jobs' "$bin/distdbctl"
+    ctl queue push other full
+    expect 65 ctl queue take other -- sh -c 'cat; "$0" queue push jobs' "$bin/distdbctl"
+    expect 65 ctl queue push jobs </dev/null
+    [ -z "$(ctl queue list jobs)" ]
+    ctl queue take jobs.failed --loop -n -- "$bin/distdbctl" queue push jobs
+    [[ $(ctl queue list jobs -o json | jq .value) == '""' && -z $(ctl queue list jobs.failed) ]]
+}
+
 @test "a push that the quota refuses can be repeated, and reserves no id" {
     start_node small --bootstrap --quota 1M
     export DISTDB_NODE=small

@@ -55,6 +55,7 @@ round_trip() {
 
 @test "C4: without a value stdin is taken, unless it is empty" {
     expect 65 ctl put key </dev/null
+    [[ $stderr == *'put KEY -- "$(...)"'* ]]
     expect 1 ctl get key
     printf 'from stdin' | ctl put key -
     [ "$(ctl get key)" = 'from stdin' ]

@@ -47,6 +47,12 @@ pub(crate) struct ValueSourceArgs {
     pub(crate) is_literal: bool,
 }
 
+impl ValueSourceArgs {
+    pub(crate) fn is_stdin(&self) -> bool {
+        self.value.as_ref().is_none_or(|value| value == "-" && !self.is_literal)
+    }
+}
+
 // The conditions that `put` and `delete` share, and `--previous` (raft mode).
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct ConditionFlags {

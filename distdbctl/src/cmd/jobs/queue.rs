@@ -6,6 +6,8 @@ mod job;
 mod worker;
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use distdb_protocol::client::Error;
@@ -74,12 +76,24 @@ fn push(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let keys = QueueKeys::named(&push.name)?;
-    let value = operands::value(&push.source)?;
+    let value = if push.source.is_stdin() && is_stdin_an_empty_item() {
+        operands::checked_value(Vec::new())?
+    } else {
+        operands::value(&push.source)?
+    };
     let mut driver = PushDriver { client, error_code: None };
     let id = run_blocking(queue::push(&mut driver, &keys, value, push.once.once.clone()))
         .map_err(CliError::from)
         .map_err(|error| CliError { code: driver.error_code.unwrap_or(error.code), ..error })?;
     output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), QueuePushOutput { id }))
+}
+
+/// Whether stdin is the in-memory file in which `queue take` passes an item, and that item is
+/// empty. Any other empty stdin may be the output of a command that has failed.
+fn is_stdin_an_empty_item() -> bool {
+    let stdin = "/proc/self/fd/0";
+    fs::read_link(stdin).is_ok_and(|name| name == Path::new("/memfd:item (deleted)"))
+        && fs::metadata(stdin).is_ok_and(|file| file.len() == 0)
 }
 
 /// What `list` prints as JSON.
