@@ -56,7 +56,7 @@ is_refused() {
     done
     is_refused f.toml 'a = 1\nb = no\n' 'line 2'
     is_refused f.json '{"a/b": 1,\n"a": {"b": 2}}' 'line 2: the key app/a/b is set twice'
-    is_refused f.json '{"a": 1,\n}' 'line 2'
+    is_refused f.json '{"a": 1,\n,}' 'line 2'
     is_refused f.yaml '# nothing\n---\n' empty
     is_refused f.json '{}' empty
 }
@@ -215,31 +215,114 @@ END
     is_refused f.yaml 'a: [1,\n...\nb]\n' 'line '
 }
 
-@test "an error in JSON names a comment or a trailing comma" {
-    for text in '{\n// note\n"a": 1}' '{"a": 1\n/* note */}' '{"a": [\n# note\n]}' '{"a": 1}\n// note'; do
-        is_refused f.json "$text" 'line 2: JSON allows no comments'
+@test "JSON may have comments and trailing commas, as in .NET" {
+    printf '%s\r\n' '// it'\''s "{' '{ /* ] **/ "url": "http://h/*x*/,}", // "' '"ö": /*' '*/ 1, /**/ }' '// end' >f.json
+    printf 'p/%s\t%s\n' url 'http://h/*x*/,}' ö 1 >wanted
+    for command in apply import; do
+        ctl $command f.json --prefix p/
+        ctl list p/ | diff - wanted
+        ctl delete --prefix p/
     done
-    for text in '{"ö": 1,\n}' '{"a": [1,\n ]}' '{"a":\n{"ö": 1,}}'; do
-        is_refused f.json "$text" 'line 2: trailing comma'
+    is_refused f.json '{"a": [\n# note\n]}' 'line 2: JSON allows no comments that begin with #'
+    is_refused f.json '{"a": 1}\n/* note' 'line 2: a comment is not closed'
+    for text in '/*\n*/{"a": [,]}' '{"a":\n,}' '{"a": 1\n/ }' '{"a":\n1/**/2}'; do
+        is_refused f.json "$text" 'line 2: '
     done
     is_refused f.json '{"a": "\\#"}' 'invalid escape'
-    expect 65 ctl import <<<$'{\n// note\n"a": 1}'
-    [[ $stderr == *'line 2: '*'no comments'* ]]
+    [ "$(list_of json '{"l": [1, // one\n[2,],]}')" = '[1,[2]]' ]
 }
 
-@test "a Java properties file is not mistaken for an env file in silence" {
-    printf '%s\n' 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' >shop.properties
-    expect 2 ctl apply shop.properties --prefix p/
-    [[ $stderr == *'Java properties'* && $stderr != *env* ]]
-    for line in 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' 'city=K\u00f6ln' 'a="b"' 'b=${port}'; do
-        printf '%s\n' port=80 "$line" >shop.properties
-        for command in 'apply --from env' 'import --from env' import; do
-            # shellcheck disable=SC2086  # They are several words.
-            expect 65 ctl $command shop.properties --prefix p/
-            [[ $stderr == *'line 2: '*'Java properties'* && -z $(ctl list p/) ]]
+@test "a named file without bytes has no keys, but an empty pipe or JSON file is refused" {
+    ctl put app/kept 1
+    for file in f.yaml f.toml .env f.properties; do
+        : >$file
+        expect 0 ctl apply $file app/
+        expect 65 ctl apply $file app/ --prune
+    done
+    expect 0 ctl import .env
+    expect 0 ctl import f.properties
+    : >f.json
+    expect 65 ctl apply f.json app/
+    expect 65 ctl import f.json
+    expect 65 ctl apply - app/ --from yaml <f.yaml
+    expect 65 ctl apply <(false) app/ --from yaml
+    expect 65 ctl import <(false) --from env
+    [ "$(ctl list)" = $'app/kept\t1' ]
+}
+
+@test "several documents are refused, with a command that passes the first" {
+    is_refused f.yaml '# base\n---\nport: 80\n---\n# test\nport: 81\n' 'line 4: a second document'
+    command=${stderr##*one document: }
+    command=${command/FILE/f.yaml}
+    PATH=$bin:$PATH sh -c "${command/PREFIX/yaml/}"
+    is_refused f.properties 'port=80\n#---\nport=81\n' 'line 2: a second document'
+    command=${stderr##*one document: }
+    sh -c "${command/FILE/f.properties}"
+    ctl apply first.properties java/
+    [ "$(ctl list)" = $'java/port\t80\nyaml/port\t80' ]
+}
+
+@test "the default of a variable is refused only if the environment gives another value" {
+    for line in 'l=${l:-sqlite}' 'l="${ENGINE-sqlite}"' 'l=${OTHER:-${ENGINE:-sqlite}}'; do
+        [ "$(list_of env "$line")" = sqlite ]
+        [ "$(l=sqlite ENGINE=sqlite list_of env "$line")" = sqlite ]
+        l=mysql ENGINE=mysql is_refused f.env "$line" 'the environment'
+    done
+    [ "$(l='' list_of env 'l=${l:-sqlite}')" = sqlite ]
+    [ "$(B=other list_of env 'A=1\nl=${A:-${B:-2}}')" = 1 ]
+}
+
+@test "a properties file gives the values that Java reads, however it was saved" {
+    command -v java || skip 'java is not installed'
+    cat >shop.properties <<'END'
+[first] = line
+url=${DB_URL:jdbc:h2:mem:x}
+  ! a comment is not continued \
+db.url : jdbc\:postgresql\://db1
+slogan We are #1, "it's" $$ `x`\t
+a\ b\=c\:d==\u00f6\ud83d\ude00 Köln\q\\
+#---
+# Between comments, these lines are no separators.
+#---
+hosts = a,\
+        # b,\
+
+bare
+twice=1
+twice:2
+last=\
+END
+    cat >Read.java <<'END'
+import java.nio.file.*;
+
+class Read {
+    public static void main(String[] arguments) throws Exception {
+        var all = new java.util.Properties();
+        all.load(Files.newBufferedReader(Path.of("shop.properties")));
+        for (var name : all.stringPropertyNames())
+            Files.writeString(Path.of("java", name), all.getProperty(name));
+    }
+}
+END
+    mkdir java
+    java Read.java
+    ctl apply java p/
+    ctl list p/ >wanted
+    [ "$(wc -l <wanted)" = 9 ]
+    sed '1s/^/\xef\xbb\xbf/; s/$/\r/' shop.properties >windows.properties
+    tr '\n' '\r' <shop.properties | iconv -f UTF-8 -t UTF-16 >wide.PROPERTIES.example
+    for file in {shop,windows}.properties wide.*; do
+        for command in apply import; do
+            ctl delete --prefix p/
+            ctl $command "$file" --prefix p/
+            ctl list p/ | diff - wanted
         done
     done
-    printf '%s\r\n' '# shop' 'db.port = 5432' >shop.properties
-    expect 0 ctl import shop.properties --prefix p/
-    [[ -z $stderr && $(ctl get p/db.port) == 5432 ]]
+}
+
+@test "a properties file is refused where Java fails, or gives no text or no name" {
+    for line in 'a=C:\\\\x\\users' 'a=\\u+123' 'a=\\u12' 'a=\\ud83d' '=1'; do
+        is_refused f.properties "port=80\n$line\n" 'line 2'
+    done
+    is_refused f.properties '{\n"data": "ENC[x]",\n"sops": {\n' 'encrypted with sops'
 }

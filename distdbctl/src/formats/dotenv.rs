@@ -8,8 +8,6 @@
 mod value;
 mod variables;
 
-use std::path::Path;
-
 use distdb_input::text;
 
 use crate::error::CliError;
@@ -22,13 +20,6 @@ use crate::formats::import_warnings::shown;
 type DotenvError = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
-
-/// Whether the file's name marks it as a Java properties file. That format looks like .env, but has
-/// different rules.
-pub(crate) fn is_properties(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.split('.').skip(1).any(|ending| ending.eq_ignore_ascii_case("properties"))
-}
 
 /// The variable that sops adds to a .env file that it encrypts.
 const SOPS_NAME: &str = "sops_mac";
@@ -44,7 +35,7 @@ pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Re
         if !is_line_end(rest) && !rest.starts_with(b";") {
             // The other lines that sops adds come first, and may have escapes that are refused.
             let is_encrypted = || start.split(|byte| *byte == b'\n').any(is_sops_line);
-            rest = assignment(rest, line, entries.is_properties, &mut variables)
+            rest = assignment(rest, line, &mut variables)
                 .map_err(|error| if is_encrypted() { encrypted() } else { error })?;
         }
         if variables.count() > NAMES_MAX {
@@ -69,7 +60,6 @@ fn is_sops_line(line: &[u8]) -> bool {
 fn assignment<'a>(
     rest: &'a [u8],
     line: u64,
-    is_properties: bool,
     variables: &mut DotenvVariables<'a>,
 ) -> Result<&'a [u8], CliError> {
     let exported = [&b"export "[..], b"export\t", b"declare -x "]
@@ -100,12 +90,6 @@ fn assignment<'a>(
     let refuse = |(why, hint): DotenvError| {
         wrong(line, &format!("the value of {} {why}", shown(name))).with_hint(hint)
     };
-    if is_properties && (bytes != first_line(raw).trim_ascii() || bytes.contains(&b'\\')) {
-        return Err(refuse((
-            "is not the same in a Java properties file as in a .env file",
-            "convert the file to JSON, or pass it on stdin to read it as a .env file",
-        )));
-    }
     outcome.map_err(refuse)?;
     variables.set(line, name, bytes);
     Ok(rest)
@@ -114,13 +98,13 @@ fn assignment<'a>(
 /// Builds the error for input that is in no supported format. The hint depends on what the input
 /// looks like.
 fn unknown_format(text: &[u8], line: u64) -> CliError {
-    let hint = if matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..] | [b'`', b'`', ..]) {
-        "remove the comments or code fences around JSON; a .env file has no [sections]"
+    let hint = if matches!(text, [b'{' | b'[', ..] | [b'`', b'`', ..]) {
+        "remove the text or code fences around JSON; a .env file has no [sections]"
     } else if first_line(text).trim_ascii().contains(&b'\t') {
         "the text output of list can't be imported; use distdbctl list -o json, or export"
     } else {
         "import reads the output of export, list -o json, etcdctl get -w json and consul kv export, \
-         other JSON, and .env files"
+         other JSON, .env files, and files named *.properties"
     };
     wrong(line, "expected NAME=VALUE, or an input that begins with JSON").with_hint(hint)
 }

@@ -10,8 +10,8 @@ use distdb_protocol::value::Value;
 use crate::error::CliError;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 
-/// The most names in a .env file or a JSON object. A name takes about 150 bytes of memory, however
-/// short it is.
+/// The most names in a .env file, a properties file or a JSON object. A name takes about 150 bytes
+/// of memory, however short it is.
 pub(crate) const NAMES_MAX: usize = 1_000_000;
 
 /// One key to import, with its value or with one element of its set.
@@ -38,9 +38,6 @@ pub(crate) struct ImportEntries {
     pub(crate) is_partial: bool,
     /// Whether the cluster can store binary keys.
     pub(crate) takes_binary: bool,
-    /// Whether the input is named like a Java properties file. Its values are refused unless they
-    /// are the same by Java's rules as by those of a .env file.
-    pub(crate) is_properties: bool,
     /// Whether a key that begins with `/` may follow a prefix that ends with one.
     pub(crate) takes_double_slash: bool,
     /// Whether a key was refused because it should expire, but would become permanent.
@@ -56,7 +53,6 @@ impl ImportEntries {
             prefix,
             is_partial,
             takes_binary: false,
-            is_properties: false,
             takes_double_slash: false,
             has_refused_expiry: false,
             waiting: VecDeque::new(),
@@ -197,7 +193,7 @@ pub(crate) fn encrypted() -> CliError {
     failure.with_hint("pass the output of sops decrypt instead").into()
 }
 
-/// A part of the input that is parsed as a whole: a JSON value, or a .env file.
+/// A part of the input that is parsed as a whole: a JSON value, or a .env or properties file.
 #[derive(Debug)]
 pub(crate) struct ImportDocument {
     /// The number of the input line on which the document begins.

@@ -46,11 +46,13 @@ impl ConfigTreeNode {
 pub(crate) struct ConfigTreeParseError {
     line: u64,
     why: String,
+    /// If the error is that YAML has a second document: the last line of the first one.
+    pub(crate) first_document_end: Option<u64>,
 }
 
 impl ConfigTreeParseError {
     fn new(line: u64, why: impl Into<String>) -> Self {
-        Self { line, why: why.into() }
+        Self { line, why: why.into(), first_document_end: None }
     }
 }
 

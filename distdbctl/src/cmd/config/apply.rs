@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
-use crate::cmd::config::apply::file::ConfigFileFormat;
 use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::connect::client::CliNodeClient;
@@ -17,6 +16,7 @@ use crate::connect::{binary_keys, readable};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
+use crate::formats::file_format::ConfigFileFormat;
 use crate::operands::RequiredPrefix;
 use crate::output::CliOutputStreams;
 
@@ -26,7 +26,7 @@ const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ApplyArgs {
-    /// A directory, or a YAML, TOML, JSON or .env file; '-' for stdin
+    /// A directory, or a YAML, TOML, JSON, .env or .properties file; '-' for stdin
     path: PathBuf,
     #[command(flatten)]
     prefix: RequiredPrefix,

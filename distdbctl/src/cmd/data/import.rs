@@ -4,8 +4,9 @@
 //!  input ─▶ documents ─▶ reader (JSON, .env) ─▶ entries ─▶ target ─▶ requests
 //! ```
 //!
-//! A document is a JSON object or array, or all of a .env file. It is validated completely before
-//! any of its keys is stored. Information that cannot be imported is counted in [`ImportWarnings`].
+//! A document is a JSON object or array, or all of a .env or properties file. It is validated
+//! completely before any of its keys is stored. Information that cannot be imported is counted in
+//! [`ImportWarnings`].
 
 mod documents;
 mod existing_keys;
@@ -35,8 +36,8 @@ use crate::connect::pipeline::{
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
-use crate::formats::dotenv;
 use crate::formats::entries::ImportEntries;
+use crate::formats::file_format::{self, ConfigFileFormat};
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::operands;
 use crate::output::CliOutputStreams;
@@ -76,13 +77,16 @@ pub(crate) fn import(
     let on_conflict = import.on_conflict;
     let prefix = operands::prefix(import.prefix.as_deref())?;
     let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix.clone())?;
+    let named_format = file.and_then(ConfigFileFormat::of);
+    let is_properties = named_format == Some(ConfigFileFormat::Properties);
+    let from = import.from.or(is_properties.then_some(ImportFormat::Properties));
+    let is_text = matches!(from, Some(ImportFormat::Env | ImportFormat::Properties));
+    let has_assignments = is_text || named_format == Some(ConfigFileFormat::Env);
     let new_reader = || {
         let mut entries = ImportEntries::new(prefix.clone(), import.partial);
-        entries.is_properties = file.is_some_and(dotenv::is_properties);
         entries.takes_binary = target.takes_binary;
-        ImportDocumentReader::new(import.from, entries)
+        ImportDocumentReader::new(from, entries)
     };
-    let is_text = import.from == Some(ImportFormat::Env);
     if !is_text {
         precheck::refuse_losses(file, new_reader(), &target)?;
     }
@@ -94,6 +98,7 @@ pub(crate) fn import(
         documents,
         shared: shared.clone(),
         bar: bar.clone(),
+        may_be_empty: has_assignments && file.is_some_and(file_format::is_regular_file),
         is_input_finished: false,
     };
     let mut done = ImportSummary::default();
@@ -137,6 +142,8 @@ struct KeyImporter {
     /// thread.
     shared: Arc<Mutex<(ImportDocumentReader, ImportTarget)>>,
     bar: ProgressBar,
+    /// Whether the input is a file of settings, which is valid without any text, unlike an export.
+    may_be_empty: bool,
     is_input_finished: bool,
 }
 
@@ -176,7 +183,7 @@ impl KeyImporter {
             }
             DocumentSplitOutcome::Nothing => {}
             DocumentSplitOutcome::End => {
-                shared().0.finish()?;
+                shared().0.finish(self.may_be_empty)?;
                 self.is_input_finished = true;
             }
         }

@@ -1,7 +1,10 @@
-//! The assignments that a .env file has made so far, and the expansion of `$NAME` from them. The
-//! environment is never read, so a file gives the same keys on every machine.
+//! The assignments that a .env file has made so far, and the expansion of `$NAME` from them. No
+//! value comes from the environment, so a file never gives different keys on two machines.
 
 use std::collections::HashMap;
+use std::env;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 
 use crate::formats::dotenv::{DotenvError, SINGLE_QUOTES};
 
@@ -13,6 +16,20 @@ const UNDEFINED: DotenvError = (
     "uses a variable that no earlier line sets",
     "set it above this line, or put the exact value in single quotes",
 );
+
+const OVERRIDDEN: DotenvError = (
+    "has a default for a variable that the environment sets to something else",
+    "unset that variable to store the default, or write the value into the file",
+);
+
+const UNSUPPORTED: DotenvError =
+    ("has a ${ that is not ${NAME}, ${NAME:-TEXT} or ${NAME-TEXT}", SINGLE_QUOTES);
+
+/// How deep defaults may be nested, as in `${A:-${B:-x}}`. It bounds the recursion.
+const DEFAULT_DEPTH_MAX: usize = 16;
+
+/// What a well-formed `$...` stands for. An error does not count inside a default that is not used.
+type Expansion = Result<Vec<u8>, DotenvError>;
 
 #[derive(Default)]
 pub(super) struct DotenvVariables<'a> {
@@ -57,37 +74,90 @@ impl<'a> DotenvVariables<'a> {
         text: &'b [u8],
         value: &mut Vec<u8>,
     ) -> Result<&'b [u8], DotenvError> {
-        let (name, after) = split_name(text);
-        let (expansion, rest) = match (text, self.value(name)) {
-            ([b'{', inner @ ..], _) => self.braced(inner)?,
-            ([b'$', ..], _) => {
-                return Err(("has $$, which may be one dollar sign or two", SINGLE_QUOTES));
-            }
-            (_, Some(earlier)) => (earlier, after),
-            _ if is_upper_case_name(name) => return Err(UNDEFINED),
-            _ => (&b"$"[..], text),
-        };
-        let bytes = expansion.len();
-        if self.expanded_bytes + bytes > EXPANDED_BYTES_MAX {
-            let why = "takes the expansion of the file's variables beyond the limit of 16 MiB";
-            return Err((why, "split the file"));
-        }
-        value.extend(expansion);
-        self.expanded_bytes += bytes;
+        let (expansion, rest) = self.expansion(text, 0)?;
+        value.extend(expansion?);
         Ok(rest)
     }
 
-    /// Parses `NAME}` or `NAME:-DEFAULT}`. Returns what it stands for, and the remaining text.
-    fn braced<'b: 'c, 'c>(&'c self, text: &'b [u8]) -> Result<(&'c [u8], &'b [u8]), DotenvError> {
-        let (name, after) = split_while(text, |byte| !b"}:\n".contains(&byte));
-        let (default, after) = match after.strip_prefix(b":-") {
-            Some(default) => split_while(default, |byte| !b"}$\\\"'`\n".contains(&byte)),
-            None => (&b""[..], after),
+    /// Parses the text after a `$`, inside `depth` defaults. Returns the remaining text too.
+    fn expansion<'b>(
+        &mut self,
+        text: &'b [u8],
+        depth: usize,
+    ) -> Result<(Expansion, &'b [u8]), DotenvError> {
+        let (name, after) = split_name(text);
+        let (expansion, rest) = match (text, self.value(name)) {
+            ([b'{', inner @ ..], _) => self.braced(inner, depth)?,
+            ([b'$', ..], _) => {
+                return Err(("has $$, which may be one dollar sign or two", SINGLE_QUOTES));
+            }
+            (_, Some(earlier)) => (Ok(earlier.to_vec()), after),
+            _ if is_upper_case_name(name) => (Err(UNDEFINED), after),
+            _ => (Ok(b"$".to_vec()), text),
         };
-        let unsupported = ("has a ${ that is neither ${NAME} nor ${NAME:-TEXT}", SINGLE_QUOTES);
-        let rest = after.strip_prefix(b"}").ok_or(unsupported)?;
-        let earlier = self.value(name).ok_or(UNDEFINED)?;
-        Ok((if earlier.is_empty() { default } else { earlier }, rest))
+        self.expanded_bytes += expansion.as_ref().map_or(0, Vec::len);
+        if self.expanded_bytes > EXPANDED_BYTES_MAX {
+            let why = "takes the expansion of the file's variables beyond the limit of 16 MiB";
+            return Err((why, "split the file"));
+        }
+        Ok((expansion, rest))
+    }
+
+    /// Parses `NAME}`, `NAME:-DEFAULT}` or `NAME-DEFAULT}`. With the colon, the default also
+    /// replaces an empty value.
+    fn braced<'b>(
+        &mut self,
+        text: &'b [u8],
+        depth: usize,
+    ) -> Result<(Expansion, &'b [u8]), DotenvError> {
+        // A name that the file has set may have characters that no shell allows, as `db-host` does.
+        let (name, after) = Some(split_while(text, |byte| !b"}:\n".contains(&byte)))
+            .filter(|(name, _)| self.value(name).is_some())
+            .unwrap_or_else(|| split_name(text));
+        let earlier = self.value(name).map(<[u8]>::to_vec);
+        let (replaces_empty, default) = match after {
+            _ if name.is_empty() || depth == DEFAULT_DEPTH_MAX => return Err(UNSUPPORTED),
+            [b'}', rest @ ..] => return Ok((earlier.ok_or(UNDEFINED), rest)),
+            [b':', b'-', default @ ..] => (true, default),
+            [b'-', default @ ..] => (false, default),
+            _ => return Err(UNSUPPORTED),
+        };
+        let (default, rest) = self.default_text(default, depth + 1)?;
+        let is_kept = |value: &[u8]| !(replaces_empty && value.is_empty());
+        let expansion = match earlier {
+            Some(earlier) if is_kept(&earlier) => Ok(earlier),
+            Some(_) => default,
+            // Other tools would take the environment's value, and so must agree with the default.
+            None => match env::var_os(&*String::from_utf8_lossy(name)).map(OsString::into_vec) {
+                Some(inherited) if is_kept(&inherited) => {
+                    default.and_then(|text| (text == inherited).then_some(text).ok_or(OVERRIDDEN))
+                }
+                Some(_) | None => default,
+            },
+        };
+        Ok((expansion, rest))
+    }
+
+    /// Parses the `DEFAULT}` of `${NAME:-DEFAULT}`. Quotes and backslashes are refused, because
+    /// only a shell would remove them.
+    fn default_text<'b>(
+        &mut self,
+        mut text: &'b [u8],
+        depth: usize,
+    ) -> Result<(Expansion, &'b [u8]), DotenvError> {
+        let mut bytes = Vec::new();
+        let mut outcome = Ok(());
+        loop {
+            let (plain, after) = split_while(text, |byte| !b"}$\\\"'`\n".contains(&byte));
+            bytes.extend(plain);
+            let (part, rest) = match after {
+                [b'}', rest @ ..] => return Ok((outcome.map(|()| bytes), rest)),
+                [b'$', rest @ ..] if !rest.starts_with(b"(") => self.expansion(rest, depth)?,
+                _ => return Err(UNSUPPORTED),
+            };
+            outcome = outcome.and(part.map(|part| bytes.extend(part)));
+            text = rest;
+        }
     }
 
     fn value(&self, name: &[u8]) -> Option<&[u8]> {

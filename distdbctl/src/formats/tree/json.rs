@@ -111,8 +111,8 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, ConfigTr
     })
 }
 
-/// Returns a clearer message if a JSON error is caused by a comment or a trailing comma, which
-/// JSON5 and many editors accept.
+/// Returns a clearer message if a JSON error is caused by a comment or a trailing comma. Of these,
+/// only a comment with `#` is an error in a file of settings too.
 pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     let earlier = text.split_inclusive('\n').take(error.line().checked_sub(1)?);
     let at = earlier.map(str::len).sum::<usize>() + error.column().checked_sub(1)?;
@@ -123,7 +123,11 @@ pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'st
     }
     if nesting.is_in_string() {
         None
-    } else if ["//", "/*", "#"].iter().any(|mark| rest.starts_with(mark)) {
+    } else if rest.starts_with('#') {
+        Some("JSON allows no comments that begin with #")
+    } else if rest.starts_with("/*") && !rest.contains("*/") {
+        Some("a comment is not closed")
+    } else if rest.starts_with("//") || rest.starts_with("/*") {
         Some("JSON allows no comments, but there is one")
     } else {
         let is_trailing = rest.starts_with([']', '}']) && before.trim_end().ends_with(',');

@@ -41,17 +41,22 @@ fn parse(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     let breaks = text.matches(['\n', '\r']).count() - text.matches("\r\n").count();
     let open_end = last.map(|line| (breaks + 1, line.chars().count()));
     let nodes = NodeCount::default();
-    let mut reader =
-        YamlReader { parser, open_end, nodes, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut reader = YamlReader {
+        parser,
+        open_end,
+        nodes,
+        anchors: BTreeMap::new(),
+        copied_bytes: 0,
+        document_line: 1,
+    };
     let mut found = None;
     while let Some(tree) = reader.next(0)? {
-        let line = tree.line;
         let is_empty = matches!(&tree.shape, ConfigTreeValue::Bare(text) if text.is_empty());
         if !is_empty && found.replace(tree).is_some() {
-            return Err(ConfigTreeParseError::new(
-                line,
-                "a second document begins; only one is supported",
-            ));
+            let line = reader.document_line;
+            let why = "a second document begins; only one is supported";
+            let first_document_end = Some(line.saturating_sub(1));
+            return Err(ConfigTreeParseError { line, why: why.to_owned(), first_document_end });
         }
     }
     Ok(found.unwrap_or(ConfigTreeNode { line: 1, shape: ConfigTreeValue::Bare(String::new()) }))
@@ -64,6 +69,8 @@ struct YamlReader<'a> {
     nodes: NodeCount,
     anchors: BTreeMap<usize, ConfigTreeNode>,
     copied_bytes: usize,
+    /// The line on which the current document begins, with its `---` if it has one.
+    document_line: u64,
 }
 
 impl YamlReader<'_> {
@@ -77,10 +84,11 @@ impl YamlReader<'_> {
             let line = span.start.line() as u64;
             check_depth(depth, line)?;
             let (shape, anchor, tag) = match event {
-                Event::Nothing
-                | Event::StreamStart
-                | Event::DocumentStart(_)
-                | Event::DocumentEnd => continue,
+                Event::Nothing | Event::StreamStart | Event::DocumentEnd => continue,
+                Event::DocumentStart(_) => {
+                    self.document_line = line;
+                    continue;
+                }
                 Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => break,
                 Event::Alias(anchor) => {
                     let tree = self.anchors.get(&anchor).cloned();

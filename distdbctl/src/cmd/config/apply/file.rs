@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use clap::ValueEnum;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::value::Value;
@@ -13,29 +12,10 @@ use distdb_protocol::value::Value;
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::connect::pipeline;
 use crate::error::CliError;
-use crate::formats::dotenv;
 use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
-use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeValue};
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(super) enum ConfigFileFormat {
-    #[value(alias = "yml")]
-    Yaml,
-    Toml,
-    Json,
-    #[value(alias = "dotenv")]
-    Env,
-}
-
-impl ConfigFileFormat {
-    /// Returns the format of the last extension that names one, so that `.env.production` is `Env`.
-    fn of(path: &Path) -> Option<Self> {
-        path.file_name()?
-            .to_string_lossy()
-            .rsplit('.')
-            .find_map(|extension| Self::from_str(extension, true).ok())
-    }
-}
+use crate::formats::file_format::{self, ConfigFileFormat};
+use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue};
+use crate::formats::{commented_json, dotenv, properties};
 
 pub(super) fn read(
     path: &Path,
@@ -44,19 +24,16 @@ pub(super) fn read(
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
     let format = format.or_else(|| ConfigFileFormat::of(path)).ok_or_else(|| {
-        if dotenv::is_properties(path) {
-            let message =
-                format!("{} is a Java properties file, which can't be read", path.display());
-            return CliError::usage(message).with_hint("convert it to JSON or YAML");
-        }
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
     let mut entries = ImportEntries::new(prefix.to_owned(), false);
-    entries.is_properties = dotenv::is_properties(path);
     entries.takes_double_slash = true;
     let mut values = BTreeMap::new();
-    parse(input, format, &mut entries).map_err(|error| in_file(path, error))?;
+    let may_be_empty = format != ConfigFileFormat::Json && file_format::is_regular_file(path);
+    read_text(input, may_be_empty)
+        .and_then(|text| parse(text, format, &mut entries))
+        .map_err(|error| in_file(path, error))?;
     while let Some(ImportEntry { line, key, value, .. }) = entries.pop() {
         if values.insert(key.clone(), value).is_some() {
             return Err(in_file(path, wrong(line, &format!("the key {key} is set twice"))));
@@ -65,29 +42,36 @@ pub(super) fn read(
     Ok(values)
 }
 
-fn parse(
-    input: impl Read,
-    format: ConfigFileFormat,
-    entries: &mut ImportEntries,
-) -> Result<(), CliError> {
+fn read_text(input: impl Read, may_be_empty: bool) -> Result<Vec<u8>, CliError> {
     let mut text = Vec::new();
     let read = input.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut text);
     check_size(read.map_err(|error| pipeline::unreadable(&error))?)?;
-    if text.is_empty() {
+    if text.is_empty() && !may_be_empty {
         let failure = Failure::bad_request("it is empty");
         return Err(failure.with_hint("check the command that should have written it").into());
     }
+    Ok(text)
+}
+
+fn parse(
+    mut text: Vec<u8>,
+    format: ConfigFileFormat,
+    entries: &mut ImportEntries,
+) -> Result<(), CliError> {
+    let document = |text| ImportDocument { line: 1, text, is_json: false };
     let read = match format {
-        ConfigFileFormat::Env => {
-            return dotenv::read(&ImportDocument { line: 1, text, is_json: false }, entries);
+        ConfigFileFormat::Env => return dotenv::read(&document(text), entries),
+        ConfigFileFormat::Properties => return properties::read(&document(text), entries),
+        ConfigFileFormat::Json => {
+            commented_json::blank_out_additions(&mut text);
+            tree::json::read
         }
-        ConfigFileFormat::Json => tree::json::read,
         ConfigFileFormat::Toml => tree::toml::read,
         ConfigFileFormat::Yaml => tree::yaml::read,
     };
     let text = String::from_utf8_lossy(&text);
     let text = text.trim_start_matches(distdb_input::text::MARK).replace("\r\n", "\n");
-    let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let tree = read(&text).map_err(|error| syntax_error(&error))?;
     match &tree.shape {
         ConfigTreeValue::Map(fields) if fields.iter().any(is_sops_metadata) => Err(encrypted()),
         ConfigTreeValue::Map(fields) => flatten(fields, "", entries, &mut 0),
@@ -96,6 +80,14 @@ fn parse(
             Err(wrong(tree.line, "expected names with values, not a list or a single value"))
         }
     }
+}
+
+fn syntax_error(error: &ConfigTreeParseError) -> CliError {
+    let refusal = CliError::from(Failure::bad_request(error.to_string()));
+    let Some(last) = error.first_document_end else { return refusal };
+    refusal.with_hint(format!(
+        "pass one document: sed -n 1,{last}p FILE | distdbctl apply - PREFIX --from yaml"
+    ))
 }
 
 /// Whether a field is `sops: {mac: ...}`, which sops adds to a file that it encrypts.

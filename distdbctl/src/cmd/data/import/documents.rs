@@ -1,5 +1,5 @@
 //! Splits the input into documents: JSON objects and arrays, however they are spread over lines. An
-//! input that does not begin with one is a single document.
+//! input that begins neither with one nor with a comment of JSON is a single document.
 
 use std::io::{self, BufRead};
 
@@ -7,8 +7,8 @@ use distdb_input::text::MARK;
 
 use crate::connect::pipeline::{self, PipelineInput};
 use crate::error::CliError;
+use crate::formats::commented_json::{self, CommentedJsonScanner};
 use crate::formats::entries::{ImportDocument, wrong};
-use crate::formats::json_nesting::JsonNesting;
 
 /// The size limit for one document (a JSON value or a .env file) in the input of `import`, which
 /// holds each document in memory. JSON lines have no total limit, as each line is a document.
@@ -21,7 +21,7 @@ pub(super) struct ImportDocumentSplitter {
     line: u64,
     /// Whether the input is JSON; `None` until its first non-blank byte has been read.
     is_json: Option<bool>,
-    nesting: JsonNesting,
+    scanner: CommentedJsonScanner,
     open: Option<ImportDocument>,
 }
 
@@ -40,7 +40,7 @@ impl ImportDocumentSplitter {
     /// with.
     pub(super) fn new(input: PipelineInput, is_text: bool) -> Self {
         let is_json = is_text.then_some(false);
-        Self { input, line: 1, is_json, nesting: JsonNesting::default(), open: None }
+        Self { input, line: 1, is_json, scanner: CommentedJsonScanner::default(), open: None }
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -58,15 +58,12 @@ impl ImportDocumentSplitter {
             if may_be_binary { error.with_hint(BINARY_HINT) } else { error }
         })?;
         if text.is_empty() {
-            return Ok(self
-                .open
-                .take()
-                .map_or(DocumentSplitOutcome::End, DocumentSplitOutcome::Document));
+            return Ok(self.close().unwrap_or(DocumentSplitOutcome::End));
         }
         let (count, is_complete) = match &mut self.open {
             Some(document) => {
                 let end =
-                    if document.is_json { document_end(&mut self.nesting, text) } else { None };
+                    if document.is_json { document_end(&mut self.scanner, text) } else { None };
                 let count = end.unwrap_or(text.len());
                 if document.text.len() + count > DOCUMENT_BYTES_MAX {
                     return Err(too_long(document.line));
@@ -77,8 +74,10 @@ impl ImportDocumentSplitter {
             None => {
                 let count = leading_blank_bytes(text, self.is_json == Some(true));
                 if count == 0 {
-                    let is_json = *self.is_json.get_or_insert(matches!(text[0], b'{' | b'['));
-                    if is_json && !matches!(text[0], b'{' | b'[') {
+                    let begins_json = matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..]);
+                    let is_json = *self.is_json.get_or_insert(begins_json);
+                    // The second byte of a comment may not have been read yet.
+                    if is_json && !begins_json && text != b"/" {
                         return Err(wrong(self.line, "expected a JSON object or array"));
                     }
                     self.open = Some(ImportDocument { line: self.line, text: Vec::new(), is_json });
@@ -88,19 +87,28 @@ impl ImportDocumentSplitter {
         };
         self.line += memchr::memchr_iter(b'\n', &text[..count]).count() as u64;
         self.input.consume(count);
-        Ok(self
-            .open
-            .take_if(|_| is_complete)
-            .map_or(DocumentSplitOutcome::Nothing, DocumentSplitOutcome::Document))
+        let closed = if is_complete { self.close() } else { None };
+        Ok(closed.unwrap_or(DocumentSplitOutcome::Nothing))
+    }
+
+    /// Ends the open document. Returns `None` if there is none, or if it has only comments of JSON.
+    fn close(&mut self) -> Option<DocumentSplitOutcome> {
+        let mut document = self.open.take()?;
+        if document.is_json {
+            commented_json::blank_out_additions(&mut document.text);
+        }
+        let is_blank = document.text.trim_ascii().is_empty();
+        (!is_blank).then_some(DocumentSplitOutcome::Document(document))
     }
 }
 
 /// Returns how many bytes of `text` complete the JSON document, or `None` if it continues. A
 /// newline inside a string also ends the document, because valid JSON has none there.
-fn document_end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
+fn document_end(scanner: &mut CommentedJsonScanner, text: &[u8]) -> Option<usize> {
     let last = text.iter().position(|byte| {
-        nesting.take(*byte);
-        !nesting.is_open() || (*byte == b'\n' && nesting.is_in_string())
+        let is_significant = scanner.take(*byte);
+        let nesting = &scanner.nesting;
+        (is_significant && !nesting.is_open()) || (*byte == b'\n' && nesting.is_in_string())
     });
     last.map(|last| last + 1)
 }

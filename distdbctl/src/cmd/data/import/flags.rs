@@ -38,6 +38,9 @@ pub(crate) enum ImportFormat {
     Json,
     /// Objects in which each field is a key; nested ones are stored as JSON
     Flat,
+    /// A Java properties file, which only its name identifies.
+    #[value(skip)]
+    Properties,
 }
 
 /// What `import` does with a key that exists.

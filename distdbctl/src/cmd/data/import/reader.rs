@@ -11,12 +11,11 @@ use serde_json::value::RawValue;
 use crate::cmd::data::import::flags::ImportFormat;
 use crate::cmd::data::import::record::{ImportRecord, ImportRecordDialect};
 use crate::error::CliError;
-use crate::formats::dotenv;
 use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, encrypted, wrong};
 use crate::formats::export_lines::ExportTrailer;
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject};
-use crate::formats::tree;
+use crate::formats::{dotenv, properties, tree};
 
 /// Turns each document of the input of `import` (a JSON value or a .env file) into the keys and
 /// values to store. It remembers what earlier documents have shown about the input's format.
@@ -75,6 +74,9 @@ impl ImportDocumentReader {
         match (self.from, document.is_json) {
             (_, true) => self.read_json(document),
             (None | Some(ImportFormat::Env), false) => dotenv::read(document, &mut self.entries),
+            (Some(ImportFormat::Properties), false) => {
+                properties::read(document, &mut self.entries)
+            }
             (Some(from), false) => Err(wrong(document.line, "expected a JSON object or array")
                 .with_hint(source_hint(from))),
         }
@@ -82,10 +84,10 @@ impl ImportDocumentReader {
 
     /// Tells the reader that the input has ended. This releases the keys of a plain map like
     /// `{"key1": "value1"}`. They are held back while `flat_line` is set, because any input after
-    /// such a map is an error. Fails if the input was empty.
-    pub(super) fn finish(&mut self) -> Result<(), CliError> {
+    /// such a map is an error. Fails if the input was empty, unless it `may_be_empty`.
+    pub(super) fn finish(&mut self, may_be_empty: bool) -> Result<(), CliError> {
         self.flat_line = None;
-        if self.documents == 0 {
+        if self.documents == 0 && !may_be_empty {
             let failure = Failure::bad_request("the input is empty");
             return Err(failure.with_hint("check the command that should give it").into());
         }
@@ -106,7 +108,7 @@ impl ImportDocumentReader {
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let has_no_keys = self.documents > 0 && !self.entries.has_had_any();
+        let has_no_keys = !self.entries.has_had_any();
         let empty = has_no_keys.then(|| "the input has no keys, and nothing was stored".to_owned());
         self.entries.remarks.warnings().chain(empty)
     }
@@ -122,7 +124,7 @@ impl ImportDocumentReader {
     fn read_json(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         let text = &*String::from_utf8_lossy(&document.text);
         let mut lines = LineLocator { rest: text, line: document.line };
-        if text.starts_with('{') {
+        if text.trim_start().starts_with('{') {
             return self.object(text, parse(text, document.line)?, &mut lines);
         }
         for element in parse::<Vec<&RawValue>>(text, document.line)? {
@@ -360,7 +362,7 @@ fn source_hint(from: ImportFormat) -> &'static str {
     match from {
         ImportFormat::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
         ImportFormat::Consul => "--from consul reads the output of consul kv export",
-        ImportFormat::Env | ImportFormat::Json | ImportFormat::Flat => {
+        ImportFormat::Env | ImportFormat::Properties | ImportFormat::Json | ImportFormat::Flat => {
             "omit --from to detect the format automatically"
         }
     }

@@ -15,6 +15,7 @@ fn json_is_read_in_any_layout() {
         r#"[{"key":"a","value":"1","mode":"raft"},{"key":"b","value_b64":"fSI="},{"end":true,"lines":1}]"#,
         r#"[{"Key":"a","Value":1,"ttl_ms":"5000.0"}] [{"Key":"b","Value":"}\""}]"#,
         r#"{"a":1,"b":"}\""}"#,
+        "/* [ */ {\"a\":1, // \"}\n\"b\":\"}\\\"\",} // end",
     ] {
         for from in [None, Some(ImportFormat::Json)] {
             assert_eq!(read(input, from), "a=1|b=}\"", "{input}");
@@ -106,10 +107,7 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
             "[\n{\"key\":\"a\",\"value\":1},\n{\"key\":\"\",\"value\":1}]",
             "line 3, key : key is empty",
         ),
-        (
-            "[\n{\"key\":\"a\",\"value\":1},\n]",
-            "line 3: invalid JSON near column 1: trailing comma",
-        ),
+        ("[\n{\"key\":\"a\",\"value\":1},\n,]", "line 3: invalid JSON near column 1"),
         ("\n[{\"key\":\"a\",\"value\":1}", "line 2: the JSON that begins here is truncated"),
         ("{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\n{}", "a=1|line 2: invalid JSON"),
         ("{\"key\":\"a\",\"value\":1}\nB=2", "a=1|line 2: expected a JSON object"),
@@ -139,7 +137,7 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         assert!(read.starts_with(refusal), "{input}: {read}");
     }
     assert!(read("a\tb=1\n", None).contains("list -o json"));
-    assert!(read("// note\n{}", None).contains("remove the comments"));
+    assert!(read("```\n{}", None).contains("code fences"));
 }
 
 #[test]
@@ -175,6 +173,8 @@ fn variables_are_expanded_from_earlier_lines() {
         ("$P/x$P", "tiger/xtiger"),
         ("$low$P", "1tiger"),
         ("${P:-x} ${E:-y}$E", "tiger y"),
+        ("${gone:-x} ${gone-y} ${gone:-}${E-z}", "x y "),
+        ("${gone:-db://${P}:$low} ${P:-${gone}}", "db://tiger:1 tiger"),
         ("${Q}", "$P"),
         ("pa$word 5$ $1 $( $", "pa$word 5$ $1 $( $"),
         ("$(id) $(echo $P)", "$(id) $(echo tiger)"),
@@ -193,7 +193,8 @@ fn variables_are_expanded_from_earlier_lines() {
 
 #[test]
 fn a_value_on_which_tools_disagree_is_refused_with_single_quotes() {
-    let in_any_quotes = ["${gone}", "$PATH:/x", "$B", "$A", "${gone:-x}", "${P", "${P%x}", "a$$b"];
+    let in_any_quotes =
+        ["${gone}", "$PATH:/x", "$B", "$A", "${gone:-$B}", "${gone:x}", "${P", "${P%x}", "a$$b"];
     let quoted = in_any_quotes.map(|value| format!("\"{value}\""));
     let unquoted = [r"a\nb", r"x/\?a", r"\$P", r"\\host\share"];
     for value in in_any_quotes.into_iter().chain(unquoted).chain(quoted.iter().map(String::as_str))
@@ -235,7 +236,7 @@ fn read(input: &str, from: Option<ImportFormat>) -> String {
         let is_over = documents.next().and_then(|piece| match piece {
             DocumentSplitOutcome::Document(document) => reader.read(&document).map(|()| false),
             DocumentSplitOutcome::Nothing => Ok(false),
-            DocumentSplitOutcome::End => reader.finish().map(|()| true),
+            DocumentSplitOutcome::End => reader.finish(false).map(|()| true),
         });
         if let Err(CliError { message, hint, .. }) = is_over {
             parts.push(format!("{message}; {}", hint.unwrap_or_default()));
