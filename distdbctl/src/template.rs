@@ -22,8 +22,8 @@ mod prefix_map;
 mod python;
 mod range;
 pub(crate) mod render_error;
+mod setting;
 mod string_format;
-mod truth;
 
 use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -23,7 +23,7 @@ while IFS= read -rd '' template && IFS= read -rd '' wanted; do
 done
 SCRIPT
     jq -Rj 'split("\t") | .[0], "\u0000",
-        if .[1] == "null" or .[2] then "error" else "[\(.[1] | fromjson)]" end, "\u0000"' \
+        if .[1] == "null" or .[2] == "refused" then "error" else "[\(.[1] | fromjson)]" end, "\u0000"' \
         "$root/tests/jinja/table.tsv" | bash compare "$root/tests/jinja" "$bin/distdbctl" >verdicts
     refute grep -vx same verdicts
     [ "$(wc -l <verdicts)" = "$(wc -l <"$root/tests/jinja/table.tsv")" ]
@@ -68,7 +68,7 @@ SCRIPT
     printf '%s\r\n%s' "#jinja2: lstrip_blocks: False, variable_start_string:'[['" \
         '  {% if true %}{{ [[ 1 }}{% endif %}' >jinja
     ctl render --jinja jinja - --once | cmp - <(printf '  {{ 1')
-    printf '%s\n' '#jinja2:trim_blocks:False' '{{ "a' 'b" }}' '{{ key("workers") > 1 }}' >jinja
+    printf '%s\n' '#jinja2:trim_blocks:False' '{{ "a' 'b" }}' '{{ key("city") > 1 }}' >jinja
     expect 65 ctl render --jinja jinja - --once
     [[ $stderr == *'line 4: '*'filter int'* ]]
     for wrong in 'trim_block: True' 'trim_blocks: "false"'; do
@@ -155,14 +155,32 @@ gives() {
     gives '{{ key("app/g") != true }} {{ [1, 2] | sort(reverse=key("app/a")) }}' 'False [1, 2]'
 }
 
-@test "the truth of no and off is refused, unless the template says how to read it" {
+@test "no and off are false in a condition, but no fallback replaces them" {
     for word in no Off; do
         ctl put x $word
-        for use in '1 if key("x")' 'not key("x")' 'key("x") or 1' 'key("x") | ternary(1, 2)'; do
-            expect 65 ctl render --jinja <(echo "{{ $use }}") - --once
-            [[ $stderr == *'line 1: '*'| bool'* ]]
-        done
+        gives '{{ 1 if key("x") else 0 }} {{ not key("x") }} {{ key("x") | ternary(1, 2) }}' '0 True 2'
+        gives '{{ key("x") or 1 }} {{ key("x") | default(1, true) }}' "$word $word"
         gives '{{ key("x") }} {{ key("x") | bool }} {{ key("x") != "" }}' "$word False True"
+    done
+}
+
+@test "two settings are equal only if their text is, and + does not guess what they mean" {
+    printf 'put %s\n' 'a 1.10' 'b 1.1' | ctl batch
+    gives '{{ key("a") == key("b") }} {{ key("a") in [key("b")] }} {{ key("a") == 1.1 }}' 'False False True'
+    gives '{{ [key("a"), key("b")] | unique | join(" ") }} {{ key("a") | to_json }}' '1.10 1.1 "1.10"'
+    N=08 gives '{{ env("N") * 60 }} {{ env("N") < key("ten") }} {{ env("NOT_SET", "2") * 60 }}' '480 True 120'
+    expect 65 ctl render --jinja <(echo '{{ key("a") + key("b") }}') - --once
+    [[ $stderr == *'line 1: '*'~'*int* ]]
+}
+
+@test "a running render follows a setting through its ordinary values" {
+    ctl put x yes
+    echo '{{ key("x") | trim }} {{ 1 if key("x") else 0 }} {{ key("x") | bool | int }} {{ key("x") > key("nine") }}' >jinja
+    background "$bin/distdbctl" render --jinja jinja file --settle 1ms
+    eventually grep -sqx 'yes 1 1 False' file
+    for result in 'no 0 0 False' 'on 1 1 False' 'off 0 0 False' '10 1 0 True' 'null 0 0 True' 'auto 1 0 True'; do
+        echo "${result%% *}" | ctl put x
+        eventually grep -qx "$result" file
     done
 }
 

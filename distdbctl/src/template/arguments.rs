@@ -4,7 +4,7 @@
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, Value};
 
-use crate::template::{TEXT_BYTES_MAX, python, truth};
+use crate::template::{TEXT_BYTES_MAX, python, setting};
 
 /// A parameter of a filter or function, with the value that the call gave for it, if any.
 pub(super) struct JinjaCallArgument {
@@ -73,8 +73,7 @@ impl JinjaCallArgument {
     }
 
     pub(super) fn flag_or(&self, default: bool) -> bool {
-        let flag = |value| truth::as_boolean(value).unwrap_or_else(|| value.is_true());
-        self.given.as_ref().map_or(default, flag)
+        self.given.as_ref().map_or(default, setting::is_true)
     }
 
     /// Returns the argument as a width or count. Fails above `TEXT_BYTES_MAX`, because the filter

@@ -18,7 +18,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::template::arguments::{self, bind, invalid};
 use crate::template::compiler::program::COLLECTION;
 use crate::template::python::{self, all_defined, defined};
-use crate::template::{methods, nesting, operators, prefix_map, range, string_format, truth};
+use crate::template::{methods, nesting, operators, prefix_map, range, setting, string_format};
 
 /// A Jinja filter: its names, separated by spaces, and its implementation. The implementation never
 /// gets an undefined argument, because those cause an error first.
@@ -120,7 +120,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     }
     select::add(to);
     to.set_formatter(|output, state, value| {
-        let mut text = printable(state, value)?;
+        // Ansible prints nothing for `none`, where Jinja2 prints `None`.
+        let mut text = if value.is_none() { "".into() } else { printable(state, value)? };
         if *state.auto_escape() == AutoEscape::Html {
             text = strings::escape(&[text])?;
         }
@@ -154,7 +155,8 @@ fn reverse(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
 fn default(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, default, boolean] = bind(arguments, "value default_value boolean")?;
     let value = value.value()?;
-    let is_missing = value.is_undefined() || boolean.flag_or(false) && !truth::is_true(value)?;
+    let is_empty = !setting::is_true(value) && !setting::is_no_or_off(value);
+    let is_missing = value.is_undefined() || boolean.flag_or(false) && is_empty;
     Ok(if is_missing { default.given.unwrap_or_else(|| "".into()) } else { value.clone() })
 }
 
@@ -172,7 +174,7 @@ fn ternary(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let yes = yes.value()?;
     let no = no.value()?;
     let chosen = none.optional().filter(|_| value.is_none());
-    Ok(chosen.unwrap_or(if truth::is_true(value)? { yes } else { no }).clone())
+    Ok(chosen.unwrap_or(if setting::is_true(value) { yes } else { no }).clone())
 }
 
 fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
@@ -227,7 +229,7 @@ fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     if start.string().is_ok() {
         return Err(invalid("sum takes no strings; use the filter join"));
     }
-    let items = lists::attributes(&all, &attribute)?.into();
+    let items = lists::attributes(&all, &attribute)?.iter().map(setting::operand).collect();
     Value::from_function(library::sum)
         .call(state, &[items, ().into(), start.given.unwrap_or(0.into())])
         .and_then(nesting::eager)

@@ -17,7 +17,7 @@ use crate::connect::change_watcher::SELECTIONS_MAX;
 use crate::connect::key_snapshot::LazyKeyValueSnapshot;
 use crate::template::arguments::invalid;
 use crate::template::render_error::RenderError;
-use crate::template::{prefix_map, truth};
+use crate::template::{prefix_map, setting};
 
 /// The names of the functions and variables that distdb provides to Jinja templates.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
@@ -25,7 +25,7 @@ pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "ho
 /// The dummy value of an unread key during a trial evaluation, which only finds out which keys a
 /// template needs. It is valid as a number, a boolean and JSON. In a condition it is true, so that
 /// the trial also finds the keys in the body of an `if`.
-const GUESSED_VALUE: &str = "0";
+const GUESSED_VALUE: &str = "1";
 
 /// Adds distdb's template functions and variables, such as `key` and `node`, to a MiniJinja
 /// environment. If `has_guessed` is given, the functions may return dummy values for keys that were
@@ -36,6 +36,7 @@ pub(super) fn add(
     has_guessed: Option<Arc<AtomicBool>>,
     node: &NodeName,
 ) {
+    setting::forget_all();
     let snapshot = Arc::downgrade(snapshot);
     let reader = TemplateKeyReader { snapshot, has_guessed, prefix_maps: Arc::default() };
     let for_key = reader.clone();
@@ -68,7 +69,7 @@ impl TemplateKeyReader {
         let default = default_in(rest)?;
         let selection = key_selection(name)?;
         if self.guesses(&selection) {
-            return Ok(default.unwrap_or_else(|| GUESSED_VALUE.into()));
+            return Ok(default.unwrap_or_else(|| setting::of(GUESSED_VALUE)));
         }
         let found = self.with_snapshot(&selection, |snapshot| {
             snapshot.values().get(name).map(|value| text(name, value))
@@ -165,7 +166,7 @@ impl TemplateKeyReader {
 
 fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let why = match (env::var(name), default_in(&rest)?) {
-        (Ok(value), _) => return Ok(truth::setting(&value)),
+        (Ok(value), _) => return Ok(setting::of(&value)),
         (Err(VarError::NotPresent), Some(default)) => return Ok(default),
         (Err(VarError::NotPresent), None) => "is not set; set it, or write env(NAME, DEFAULT)",
         (Err(VarError::NotUnicode(_)), _) => "is not UTF-8",
@@ -188,9 +189,9 @@ fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
         [default] => Value::clone(default),
         _ => return Err(ErrorKind::TooManyArguments.into()),
     };
-    // A string stands in for the setting, so `"false"` has the same truth as the setting would.
+    // A string stands in for the setting, so `"false"` has the same type as the setting would.
     let text = default.as_str().filter(|_| !default.is_safe());
-    Ok(Some(text.map(truth::setting).unwrap_or(default)))
+    Ok(Some(text.map(setting::of).unwrap_or(default)))
 }
 
 fn key_selection(name: &str) -> Result<Selection, Error> {
@@ -198,7 +199,7 @@ fn key_selection(name: &str) -> Result<Selection, Error> {
 }
 
 fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
-    let text = str::from_utf8(value).map(truth::setting);
+    let text = str::from_utf8(value).map(setting::of);
     text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
 }
 

@@ -9,7 +9,7 @@ use minijinja::{Environment, Error, State, Value};
 use crate::template::arguments::{check_count, check_length, invalid};
 use crate::template::filters::markup;
 use crate::template::python::{self, defined, text};
-use crate::template::{methods, nesting, prefix_map, range, truth};
+use crate::template::{methods, nesting, prefix_map, range, setting};
 
 /// The cache slot to put into an `ApplyFilter` or `PerformTest` instruction so that MiniJinja looks
 /// up the filter or test by name each time.
@@ -32,6 +32,8 @@ pub(super) const ITERABLE: &str = "(for)";
 pub(super) const LIKE: &str = "(like)";
 pub(super) const MAP: &str = "{}";
 pub(super) const NESTED: &str = "(nested)";
+pub(super) const OPERAND: &str = "(operand)";
+pub(super) const OR: &str = "(or)";
 pub(super) const POWER: &str = "**";
 pub(super) const PRODUCT: &str = "*";
 pub(super) const REMAINDER: &str = "%";
@@ -55,11 +57,10 @@ pub(super) fn add(to: &mut Environment<'_>) {
             });
         }
     }
-    // This internal filter checks the operands of `a < b` in a chain such as `a < b < c`. It fails
-    // if Python can't compare them. Otherwise it returns both, so that they can be put back on the
-    // VM's stack for the comparison itself.
+    // This filter gets the operands of `a < b` in a chain such as `a < b < c`. It returns their
+    // order as -1, 0 or 1, and also `b`, which the next comparison needs as its left operand.
     to.add_filter(CHAIN, |state: &State<'_, '_>, left: &Value, right: &Value| {
-        order(state, left, right).map(|_| vec![right.clone(), left.clone()])
+        order(state, left, right).map(|order| vec![Value::from(order as i8), right.clone()])
     });
     to.add_filter(IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
         is_in(state, &defined(state, item)?, all)
@@ -75,7 +76,9 @@ pub(super) fn add(to: &mut Environment<'_>) {
         is_in(state, item, all)
     });
     add_equality(to);
-    to.add_filter(TRUTH, truth::is_true);
+    to.add_filter(TRUTH, setting::is_true);
+    to.add_filter(OPERAND, setting::operand);
+    to.add_filter(OR, setting::or);
     to.add_filter(CHAINED, chained);
     // This filter gets a list of a method's object and its arguments, and checks the arguments.
     to.add_filter(ARGUMENTS, |state: &State<'_, '_>, all: Value| {
@@ -142,7 +145,7 @@ fn is_equal(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<bool, 
         }
         python::check_size(state, left)?;
     }
-    Ok(left == right || truth::stands_for(left, right) || truth::stands_for(right, left))
+    Ok(left == right || setting::are_equivalent(left, right))
 }
 
 /// Replaces an undefined value with an empty map before a lookup. As in Ansible, `a.b.c` is then
@@ -189,6 +192,10 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
 /// If one operand is marked as safe for HTML, Jinja2 escapes the other, even with autoescaping off.
 /// That is surprising, so the sum is refused if the escaping would change any text.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
+    if setting::number(&left).and(setting::number(&right)).is_some() {
+        return Err(invalid("+ may join two settings or add them; use ~, or the filter int"));
+    }
+    let [left, right] = setting::operands([left, right]);
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
         markup::check_added(&right, std::slice::from_ref(&left))?;
@@ -208,11 +215,16 @@ fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Val
 }
 
 /// Checks a template's `left * right` at run time. Like Python, it refuses to multiply a string or
-/// list by a float.
+/// list by a float. Unlike Python, it refuses to repeat numeric text, as in `"4" * 3600`.
 ///
 /// Returns the operands in reverse order, so that MiniJinja can push them back onto its stack.
-fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
-    let both = vec![right, left];
+fn check_product(left: &Value, right: &Value) -> Result<Vec<Value>, Error> {
+    let both = vec![setting::operand(right), setting::operand(left)];
+    let is_numeric =
+        |text: &str| text.contains(char::is_numeric) && setting::spelled_number(text).is_some();
+    if both.iter().filter_map(Value::as_str).any(is_numeric) {
+        return Err(invalid("numeric text is not repeated; use the filter int, or .zfill()"));
+    }
     if both.iter().any(|operand| python::as_float(operand).is_some())
         && both.iter().any(|operand| operand.len().is_some())
     {
@@ -266,7 +278,8 @@ fn build_map(state: &mut State<'_, '_>, parts: &Value) -> Result<Value, Error> {
 }
 
 fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {
-    python::order(&defined(state, left)?, &defined(state, right)?)
+    let [left, right] = setting::operands([defined(state, left)?, defined(state, right)?]);
+    python::order(&left, &right)
 }
 
 fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error> {
@@ -278,8 +291,7 @@ fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error
     if let Some(is_found) = range::contains(all, item).or_else(|| prefix_map::contains(all, item)) {
         return Ok(is_found);
     }
-    let needs_own_equality = item.as_object().is_some() || truth::as_boolean(item).is_some();
-    if needs_own_equality && python::is_list(all) {
+    if item.as_object().is_some() && python::is_list(all) {
         for candidate in all.try_iter()? {
             state.consume_fuel(1)?;
             if is_equal(state, item, &candidate)? {
@@ -289,7 +301,9 @@ fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error
         return Ok(false);
     }
     python::check_size(state, item)?;
-    minijinja::tests::is_in(state, item, all)
+    let is_equivalent = |candidate| setting::are_equivalent(item, &candidate);
+    Ok(minijinja::tests::is_in(state, item, all)?
+        || python::is_list(all) && all.try_iter()?.any(is_equivalent))
 }
 
 fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
@@ -308,7 +322,7 @@ fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Valu
 fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
     let left = defined(state, left)?;
     let right = defined(state, right)?;
-    if left.as_str().is_some() {
+    if left.as_str().is_some() && setting::number(&left).is_none() {
         let values = if right.is_tuple() { python::items(&right)? } else { vec![right] };
         return state.apply_filter("format", &[vec![left], values].concat());
     }
@@ -317,7 +331,8 @@ fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<V
 
 /// Computes `left % right` as Python does: the result has the sign of the divisor.
 pub(super) fn modulo(left: &Value, right: &Value) -> Result<Value, Error> {
-    let (Some(left), Some(right)) = (python::number(left), python::number(right)) else {
+    let number = |value| python::number(&setting::operand(value));
+    let (Some(left), Some(right)) = (number(left), number(right)) else {
         return Err(invalid("only numbers can be divided; to convert a value, use the filter int"));
     };
     if !right.is_true() {

@@ -6,7 +6,7 @@ use minijinja::{Environment, Error, State, Value};
 use crate::template::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::template::filters::regex;
 use crate::template::operators::modulo;
-use crate::template::{python, truth};
+use crate::template::{python, setting};
 
 /// A Jinja test, such as `odd` in `x is odd`: its name and its implementation. The implementation
 /// never gets an undefined argument, because the wrapper in `add` fails first.
@@ -18,7 +18,7 @@ const TESTS: &[NamedJinjaTest] = &[
     ("divisibleby", is_divisible),
     ("endingwith", |arguments| texts(arguments).map(|(text, end)| text.ends_with(&end))),
     ("even", |arguments| Ok(!modulo(only(arguments)?.value()?, &2.into())?.is_true())),
-    ("falsy", |arguments| Ok(!truth::is_true(only(arguments)?.value()?)?)),
+    ("falsy", |arguments| Ok(!setting::is_true(only(arguments)?.value()?))),
     ("lower", |arguments| Ok(minijinja::tests::is_lower(&only(arguments)?.text()?.into()))),
     ("match", |arguments| Ok(regex::position(arguments)? == Some(0))),
     ("odd", |arguments| Ok(modulo(only(arguments)?.value()?, &2.into())? == Value::from(1))),
@@ -27,7 +27,7 @@ const TESTS: &[NamedJinjaTest] = &[
     ("startingwith", |arguments| texts(arguments).map(|(text, start)| text.starts_with(&start))),
     ("subset", |arguments| bind(arguments, "a b").and_then(|[part, all]| is_subset(&part, &all))),
     ("superset", |arguments| bind(arguments, "a b").and_then(|[all, part]| is_subset(&part, &all))),
-    ("truthy", |arguments| truth::is_true(only(arguments)?.value()?)),
+    ("truthy", |arguments| Ok(setting::is_true(only(arguments)?.value()?))),
     ("upper", |arguments| Ok(minijinja::tests::is_upper(&only(arguments)?.text()?.into()))),
     ("version", is_version),
     ("version_compare", is_version),
@@ -50,7 +50,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
 }
 
 fn is_same(value: &Value, other: &Value) -> bool {
-    minijinja::tests::is_sameas(value, other) || truth::stands_for(value, other)
+    minijinja::tests::is_sameas(value, other) || setting::are_equivalent(value, other)
 }
 
 fn texts(arguments: &[Value]) -> Result<(String, String), Error> {
@@ -59,7 +59,7 @@ fn texts(arguments: &[Value]) -> Result<(String, String), Error> {
 }
 
 fn truths(arguments: &[Value]) -> Result<Vec<bool>, Error> {
-    only(arguments)?.items()?.iter().map(truth::is_true).collect()
+    Ok(only(arguments)?.items()?.iter().map(setting::is_true).collect())
 }
 
 fn is_divisible(arguments: &[Value]) -> Result<bool, Error> {

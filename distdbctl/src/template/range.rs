@@ -7,6 +7,7 @@ use minijinja::value::{Enumerator, Object, ObjectRepr, Rest};
 use minijinja::{Error, Value};
 
 use crate::template::arguments::invalid;
+use crate::template::setting;
 
 /// The value that the template function `range` returns.
 ///
@@ -21,10 +22,11 @@ struct PythonRange {
 
 pub(super) fn range(arguments: Rest<Value>) -> Result<Value, Error> {
     let integer = |argument: &Value| {
+        let argument = setting::operand(argument);
         if argument.is_number() && !argument.is_integer() {
             return Err(invalid("range takes integers; divide with //, or use the filter int"));
         }
-        isize::try_from(argument.clone())
+        isize::try_from(argument)
     };
     let (start, end, step) = match *arguments.iter().map(integer).collect::<Result<Vec<_>, _>>()? {
         [end] => (0, end, None),
@@ -60,7 +62,8 @@ pub(super) fn contains(range: &Value, item: &Value) -> Option<bool> {
     let range = range.downcast_object_ref::<PythonRange>()?;
     let start = range.start as i128;
     let step = range.step as i128;
-    Some(item.as_i64().map(|number| i128::from(number) - start).is_some_and(|distance| {
+    let number = setting::operand(item).as_i64();
+    Some(number.map(|number| i128::from(number) - start).is_some_and(|distance| {
         distance % step == 0 && (0..range.count as i128).contains(&(distance / step))
     }))
 }

@@ -25,8 +25,7 @@ static BRACES: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// The filter `format`, which also implements `%` on strings. It fails if there are more values
-/// than placeholders. Otherwise `key("n") % 2`, meant as arithmetic, would silently return the
-/// key's text.
+/// than placeholders. Otherwise `"4" % 2`, meant as arithmetic, would silently return the text.
 pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     let (pattern, values) = arguments.split_first().ok_or(ErrorKind::MissingArgument)?;

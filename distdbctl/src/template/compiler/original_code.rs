@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use minijinja::Value;
 use minijinja::machinery::Instruction::{
     self, Emit, GetAttr, Jump, JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst, Lookup,
     Not, PerformTest, StoreLocal,
@@ -39,9 +40,9 @@ impl<'a> OriginalCode<'a> {
         index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
     }
 
-    /// Whether the last operand of the instruction `at` is a literal, and so not a list.
-    pub(super) fn has_literal_operand(&self, at: u32) -> bool {
-        matches!(self.operand(at), Some(LoadConst(_)))
+    /// Returns the last operand of the instruction `at` if it is a literal, and so not a list.
+    pub(super) fn literal_operand(&self, at: u32) -> Option<&Value> {
+        if let Some(LoadConst(literal)) = self.operand(at) { Some(literal) } else { None }
     }
 
     /// Whether the `a * b` at `at` surely repeats a string literal, and so gives no lazy list.

@@ -12,7 +12,8 @@ use crate::template::compiler::original_code::OriginalCode;
 use crate::template::compiler::statements::JinjaStatementCompiler;
 use crate::template::operators::{
     ARGUMENTS, CHAIN, CHAIN_EQUAL, CHAIN_IN, CHAINED, CONCAT, EAGER, EQUAL, FIELD, HELD, IN, INDEX,
-    ITERABLE, LIKE, MAP, NESTED, POWER, PRODUCT, REMAINDER, SLICE, SUM, TRUTH, UNCACHED, UNEQUAL,
+    ITERABLE, LIKE, MAP, NESTED, OPERAND, OR, POWER, PRODUCT, REMAINDER, SLICE, SUM, TRUTH,
+    UNCACHED, UNEQUAL,
 };
 use crate::template::{TemplateError, methods};
 
@@ -62,12 +63,10 @@ impl<'a> CompiledTemplate<'a> {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
             while let Some(instruction) = code.get(at) {
-                let target = if let Instruction::Jump(to) = instruction {
-                    code.get(to.saturating_add(1))
-                } else {
-                    None
-                };
-                if matches!(target, Some(Instruction::ApplyFilter(INDEX, ..))) {
+                let start = jump_target(instruction).unwrap_or(u32::MAX);
+                let mut steps = (start..u32::MAX).map_while(|step| code.get(step)).skip(1);
+                let is_check = matches!(steps.next(), Some(Instruction::ApplyFilter(INDEX, ..)));
+                if is_check && steps.find_map(jump_target) == Some(at + 1) {
                     *code.get_mut(at).expect("it was just read") = Instruction::GetItem;
                 }
                 at += 1;
@@ -87,6 +86,10 @@ impl<'a> CompiledTemplate<'a> {
     }
 }
 
+fn jump_target(instruction: &Instruction<'_>) -> Option<u32> {
+    if let Instruction::Jump(to) = instruction { Some(*to) } else { None }
+}
+
 /// Puts the literals back in place of their variables, and removes [`COLLECTION`] from the names of
 /// filters and tests.
 fn resolve_names(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
@@ -104,13 +107,11 @@ fn resolve_names(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals)
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
 fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
-    let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
-    let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
+    use Instruction::{Jump, JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop};
     // End the compiled template with a jump past the end. The loop below appends run-time checks
     // after this point, and execution must not fall through into them.
-    let end = code.add(Instruction::Jump(u32::MAX));
+    let end = code.add(Jump(u32::MAX));
     // Find out whether the template uses any filter that marks text as safe for HTML. In Jinja2,
     // `safe_text + other` silently escapes `other`, so each `+` then needs a run-time check. Other
     // templates skip that check if they add a literal, because it counts against their steps.
@@ -123,24 +124,27 @@ fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
             |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
         );
     let original = OriginalCode::new(code);
+    // In `a or b`, a false `a` stays on the stack for the filter `OR`, which must run after `b`.
+    // This maps the position after such a `b` to the filter's, where `b` continues instead.
+    let mut redirections = BTreeMap::new();
     for at in 0..end {
-        let new = match original.instructions[at as usize] {
-            Instruction::Eq => filter(EQUAL),
-            Instruction::Ne => filter(UNEQUAL),
-            Instruction::Lt => test("<"),
-            Instruction::Lte => test("<="),
-            Instruction::Gt => test(">"),
-            Instruction::Gte => test(">="),
-            Instruction::In => filter(IN),
-            Instruction::StringConcat => filter(CONCAT),
-            Instruction::Rem => filter(REMAINDER),
-            Instruction::Add if !has_markup && original.has_literal_operand(at) => continue,
-            _ => match with_checks(&original, at) {
-                steps if steps.len() > 1 => detour(code, at, steps),
-                _ => continue,
-            },
+        let redirected = |to| redirections.get(&to).copied().unwrap_or(to);
+        let mut steps = with_checks(&original, at, has_markup);
+        for step in &mut steps {
+            if let Jump(to) | JumpIfFalse(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to) = step {
+                *to = redirected(*to);
+            }
+        }
+        let new = match &steps[..] {
+            [only] if redirected(at + 1) == at + 1 => only.clone(),
+            _ => Jump(append(code, at, steps, redirected(at + 1))),
         };
         *code.get_mut(at).expect("it is before the end") = new;
+        if let JumpIfTrueOrPop(to) = original.instructions[at as usize]
+            && !original.has_boolean_operand(at)
+        {
+            redirections.insert(to, append(code, at, vec![filter(OR, 2)], redirected(to)));
+        }
     }
 }
 
@@ -148,11 +152,9 @@ fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
 /// that MiniJinja would treat differently from Jinja2. If no check is needed, that is only the
 /// instruction itself.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
+fn with_checks<'a>(code: &OriginalCode<'a>, at: u32, has_markup: bool) -> Vec<Instruction<'a>> {
     use Instruction::{DiscardTop, DupTop, JumpIfFalse, LoadConst, Not, Swap, UnpackList};
     let old = code.instructions[at as usize].clone();
-    let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
-    let after = |check| vec![filter(check, 2), UnpackList(2), old.clone()];
     match old {
         // This instruction is the first comparison in a chain such as `a < b < c`. MiniJinja does
         // not export the type of `operator`, so match on its `Debug` output.
@@ -161,19 +163,15 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             "Ne" => vec![filter(CHAIN_EQUAL, 2), UnpackList(2), Not],
             "In" => vec![filter(CHAIN_IN, 2), UnpackList(2)],
             "NotIn" => vec![filter(CHAIN_IN, 2), UnpackList(2), Not],
-            _ => after(CHAIN),
+            _ => vec![filter(CHAIN, 2), UnpackList(2), LoadConst(0.into()), old, Swap, DiscardTop],
         },
         JumpIfFalse(_) | Not if !code.has_boolean_operand(at) => vec![filter(TRUTH, 1), old],
         Instruction::JumpIfFalseOrPop(to) if !code.has_boolean_operand(at) => {
             vec![DupTop, filter(TRUTH, 1), JumpIfFalse(to), DiscardTop]
         }
         Instruction::JumpIfTrueOrPop(to) if !code.has_boolean_operand(at) => {
-            vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to), DiscardTop]
+            vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to)]
         }
-        Instruction::Add => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
-        Instruction::Mul if code.repeats_text(at) => after(PRODUCT),
-        Instruction::Mul => [after(PRODUCT), vec![filter(EAGER, 1)]].concat(),
-        Instruction::Pow => vec![old, filter(POWER, 1)],
         Instruction::BuildMap(pairs) => {
             vec![Instruction::BuildList(Some(2 * pairs)), filter(MAP, 1)]
         }
@@ -217,20 +215,56 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32) -> Vec<Instruction<'a>> {
             vec![filter(SLICE, 4), UnpackList(5), old, filter(LIKE, 2), filter(EAGER, 1)]
         }
         Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
+        _ => operator_with_checks(code, at, has_markup),
+    }
+}
+
+/// The part of [`with_checks`] for arithmetic and single comparisons.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn operator_with_checks<'a>(
+    code: &OriginalCode<'a>,
+    at: u32,
+    has_markup: bool,
+) -> Vec<Instruction<'a>> {
+    use Instruction::{Swap, UnpackList};
+    let old = code.instructions[at as usize].clone();
+    let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
+    let product = || vec![filter(PRODUCT, 2), UnpackList(2), Instruction::Mul];
+    let number = || filter(OPERAND, 1);
+    let with_numbers = || vec![number(), Swap, number(), Swap, old.clone()];
+    match old {
+        Instruction::Eq => vec![filter(EQUAL, 2)],
+        Instruction::Ne => vec![filter(UNEQUAL, 2)],
+        Instruction::Lt => vec![test("<")],
+        Instruction::Lte => vec![test("<=")],
+        Instruction::Gt => vec![test(">")],
+        Instruction::Gte => vec![test(">=")],
+        Instruction::In => vec![filter(IN, 2)],
+        Instruction::StringConcat => vec![filter(CONCAT, 2)],
+        Instruction::Rem => vec![filter(REMAINDER, 2)],
+        Instruction::Add => match code.literal_operand(at).filter(|_| !has_markup) {
+            Some(literal) if literal.as_str().is_some() => vec![old],
+            Some(_) => vec![Swap, number(), Swap, old],
+            None => vec![filter(SUM, 2), UnpackList(3), old, filter(LIKE, 2)],
+        },
+        Instruction::Mul if code.repeats_text(at) => product(),
+        Instruction::Mul => [product(), vec![filter(EAGER, 1)]].concat(),
+        Instruction::Sub | Instruction::Div | Instruction::IntDiv => with_numbers(),
+        Instruction::Pow => [with_numbers(), vec![filter(POWER, 1)]].concat(),
+        Instruction::Neg => vec![number(), old],
         _ => vec![old],
     }
 }
 
-/// Replaces the one instruction at `at` by several `steps`, without shifting other instructions. It
-/// appends `steps` to the program, followed by a jump back to `at + 1`. Returns a jump to `steps`,
-/// which the caller must store at `at`.
-fn detour<'a>(
-    code: &mut Instructions<'a>,
-    at: u32,
-    steps: Vec<Instruction<'a>>,
-) -> Instruction<'a> {
+fn filter(name: &str, operands: u16) -> Instruction<'_> {
+    Instruction::ApplyFilter(name, Some(operands), UNCACHED)
+}
+
+/// Appends `steps`, which stand for the instruction `at`, and a jump to `next`. Returns where
+/// `steps` begin. A jump there replaces one instruction by several, without shifting any other.
+fn append<'a>(code: &mut Instructions<'a>, at: u32, steps: Vec<Instruction<'a>>, next: u32) -> u32 {
     let line = code.get_line(at).and_then(|line| line.try_into().ok()).unwrap_or(1);
     let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
-    code.add(Instruction::Jump(at + 1));
-    Instruction::Jump(positions[0])
+    code.add(Instruction::Jump(next));
+    positions[0]
 }

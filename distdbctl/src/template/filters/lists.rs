@@ -8,7 +8,7 @@ use minijinja::{Error, ErrorKind, Value};
 
 use crate::template::arguments::{JinjaCallArgument, bind, check_length, invalid};
 use crate::template::filters::NamedJinjaFilter;
-use crate::template::python;
+use crate::template::{python, setting};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("batch", batch),
@@ -44,24 +44,20 @@ pub(super) fn at_path(item: &Value, path: &str) -> Value {
 
 /// Returns the key by which `value` is compared: text in lower case unless `case_sensitive`, and a
 /// boolean as a number.
-pub(crate) fn folded(value: &Value, case_sensitive: &JinjaCallArgument) -> Value {
+fn folded(value: &Value, case_sensitive: &JinjaCallArgument) -> Value {
     let text = value.as_str().filter(|_| !case_sensitive.flag_or(false));
     let folded = text.map(|text| text.to_lowercase().into()).or_else(|| python::number(value));
     folded.unwrap_or_else(|| value.clone())
 }
 
-/// Returns the list's items as pairs of comparison key and item.
-fn with_comparison_keys(arguments: &[Value]) -> Result<Vec<(Value, Value)>, Error> {
-    let [all, case, attribute] = bind(arguments, "value case_sensitive attribute")?;
-    Ok(attributes(&all, &attribute)?
-        .iter()
-        .map(|value| folded(value, &case))
-        .zip(all.items()?)
-        .collect())
+/// Returns the keys by which `values` are put in order, in which settings count as numbers.
+pub(crate) fn order_keys(values: Vec<Value>, case_sensitive: &JinjaCallArgument) -> Vec<Value> {
+    setting::operands(values).iter().map(|value| folded(value, case_sensitive)).collect()
 }
 
 fn extreme(arguments: &[Value], wanted: Ordering) -> Result<Value, Error> {
-    let mut all = with_comparison_keys(arguments)?.into_iter();
+    let [all, case, attribute] = bind(arguments, "value case_sensitive attribute")?;
+    let mut all = order_keys(attributes(&all, &attribute)?, &case).into_iter().zip(all.items()?);
     let mut best = all.next().unwrap_or_default();
     for next in all {
         if python::order(&next.0, &best.0)? == wanted {
@@ -72,9 +68,10 @@ fn extreme(arguments: &[Value], wanted: Ordering) -> Result<Value, Error> {
 }
 
 fn unique(arguments: &[Value]) -> Result<Value, Error> {
+    let [all, case, attribute] = bind(arguments, "value case_sensitive attribute")?;
     let mut seen = BTreeSet::new();
-    let first = |(key, item)| seen.insert(identity(&key)).then_some(item);
-    Ok(with_comparison_keys(arguments)?.into_iter().filter_map(first).collect())
+    let first = |(key, item)| seen.insert(identity(&folded(&key, &case))).then_some(item);
+    Ok(attributes(&all, &attribute)?.into_iter().zip(all.items()?).filter_map(first).collect())
 }
 
 /// Normalizes `value`, so that a `BTreeSet` recognizes equal values as duplicates. This sorts the
@@ -99,15 +96,15 @@ pub(crate) fn identity(value: &Value) -> Value {
 fn sort(arguments: &[Value]) -> Result<Value, Error> {
     let [all, reverse, case, attribute] =
         bind(arguments, "value reverse case_sensitive attribute")?;
-    let paths = attribute.optional().map(Value::to_string);
-    let keyed = |item: Value| {
-        let Some(paths) = &paths else { return Ok((vec![folded(&item, &case)].into(), item)) };
-        let key = paths
-            .split(',')
-            .map(|path| look_up_path(&item, path.trim()).map(|value| folded(&value, &case)));
-        Ok((key.collect::<Result<Value, _>>()?, item))
+    let items = all.items()?;
+    let column = |path: &str| items.iter().map(|item| look_up_path(item, path.trim())).collect();
+    let columns = match attribute.optional() {
+        Some(paths) => paths.to_string().split(',').map(column).collect::<Result<_, _>>()?,
+        None => vec![items.clone()],
     };
-    let mut pairs = all.items()?.into_iter().map(keyed).collect::<Result<Vec<_>, Error>>()?;
+    let columns = Vec::from_iter(columns.into_iter().map(|column| order_keys(column, &case)));
+    let keys = (0..items.len()).map(|at| columns.iter().map(|keys| keys[at].clone()).collect());
+    let mut pairs = Vec::from_iter(keys.zip(items));
     python::sort(&mut pairs, reverse.flag_or(false))?;
     Ok(pairs.into_iter().map(|(_, item)| item).collect())
 }

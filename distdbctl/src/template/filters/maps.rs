@@ -44,10 +44,10 @@ fn dictsort(arguments: &[Value]) -> Result<Value, Error> {
         "value" => false,
         _ => return Err(by.expected("key or value")),
     };
-    let keyed = |pair: (Value, Value)| {
-        (lists::folded(if is_by_key { &pair.0 } else { &pair.1 }, &case), Value::from(pair))
-    };
-    let mut pairs: Vec<_> = map.pairs()?.into_iter().map(keyed).collect();
+    let pairs = map.pairs()?;
+    let keys = pairs.iter().map(|(name, field)| if is_by_key { name } else { field }.clone());
+    let keys = lists::order_keys(keys.collect(), &case);
+    let mut pairs = Vec::from_iter(keys.into_iter().zip(pairs.into_iter().map(Value::from)));
     python::sort(&mut pairs, reverse.flag_or(false))?;
     Ok(pairs.into_iter().map(|(_, pair)| pair).collect())
 }

@@ -5,9 +5,10 @@ use minijinja::{Error, Value};
 
 use crate::template::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::template::filters::NamedJinjaFilter;
-use crate::template::python;
+use crate::template::{python, setting};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
+    ("abs", |arguments| minijinja::filters::abs(setting::operand(only(arguments)?.value()?))),
     ("filesizeformat", filesizeformat),
     ("float", float),
     ("int", int),
@@ -16,13 +17,13 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
 ];
 
 /// The filter `bool`. As in Ansible, only the words in `TRUE` are true, and any other text is
-/// false. Such a word with white space around it is an error, because it would silently count as
-/// false.
+/// false. Unless it is a setting, such a word with white space around it is an error, because it
+/// would silently count as false.
 pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     const TRUE: [&str; 4] = ["true", "yes", "on", "1"];
-    let value = only(arguments)?;
-    let Some(text) = value.value()?.as_str().map(str::to_lowercase) else {
-        return Ok((python::number(value.value()?) == Some(1.into())).into());
+    let value = setting::operand(only(arguments)?.value()?);
+    let Some(text) = value.as_str().map(str::to_lowercase) else {
+        return Ok((python::number(&value) == Some(1.into())).into());
     };
     let is_true = TRUE.contains(&&*text);
     let word = text.trim();
@@ -111,7 +112,8 @@ fn fallback(
 }
 
 fn real(value: &JinjaCallArgument) -> Result<f64, Error> {
-    f64::try_from(python::number(value.value()?).ok_or_else(|| value.expected("a number"))?)
+    let number = python::number(&setting::operand(value.value()?));
+    f64::try_from(number.ok_or_else(|| value.expected("a number"))?)
 }
 
 fn pow(arguments: &[Value]) -> Result<Value, Error> {
@@ -125,7 +127,8 @@ fn pow(arguments: &[Value]) -> Result<Value, Error> {
 fn round(arguments: &[Value]) -> Result<Value, Error> {
     let [value, precision, method] = bind(arguments, "value precision method")?;
     let method = method.string_or("common")?;
-    let number = if method == "common" { value.value()?.clone() } else { real(&value)?.into() };
+    let number =
+        if method == "common" { setting::operand(value.value()?) } else { real(&value)?.into() };
     if precision.optional().and_then(python::as_float).is_some() {
         return Err(precision.expected("an integer"));
     }

@@ -6,7 +6,7 @@ use minijinja::{Environment, Error, ErrorKind, State, Value};
 
 use crate::template::arguments::invalid;
 use crate::template::filters::lists;
-use crate::template::{python, truth};
+use crate::template::{python, setting};
 
 pub(super) fn add(to: &mut Environment<'_>) {
     for name in ["select", "reject", "selectattr", "rejectattr"] {
@@ -29,7 +29,7 @@ fn select(state: &mut State<'_, '_>, filter: &str, arguments: &[Value]) -> Resul
         state.consume_fuel(1)?;
         let tested = path.as_ref().map_or_else(|| item.clone(), |path| lists::at_path(&item, path));
         let passes = match test {
-            [] => truth::is_true(&tested)?,
+            [] => setting::is_true(&tested),
             [name, rest @ ..] => {
                 let name = name.as_str().ok_or_else(|| invalid("expected the name of a test"))?;
                 state.perform_test(name, &[&[tested], rest].concat())?
