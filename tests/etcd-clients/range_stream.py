@@ -5,6 +5,7 @@ scenarios/range-stream.bash runs these tests. The first fills the store for the 
 
 import os
 import random
+import subprocess
 import time
 from collections import Counter
 
@@ -139,6 +140,14 @@ def test_a_restricted_gateway_streams_what_it_may_read():
     keys = [pair.key for pair in merge(list(client.chunks(EVERYTHING))).kvs]
     assert {key[:7] for key in keys if not key.startswith(b"large/")} == {b"small/1", b"small/3"}
     assert compare_random_requests(client, 200)["chunks"] > 5
+
+
+def test_a_restricted_stream_fails_if_its_keys_become_hidden():
+    stream = Client(has_small_window=True).chunks(EVERYTHING)
+    next(stream)
+    rule = ["70001", "read", "large/"]
+    subprocess.run([os.environ["DISTDBCTL"], "access", "remove", "--yes", *rule], check=True)
+    assert outcome_of(lambda: list(stream)) == DENIED
 
 
 def test_a_login_is_needed_for_keys_but_not_for_the_status():

@@ -36,7 +36,7 @@ if [[ $store = distdb && $EUID = 0 ]]; then
     serve restricted setpriv --reuid 70001 --regid 70001 --clear-groups "$dir/distdb-etcd" \
         --socket "$socket" --listen "127.0.0.1:$restricted_port" --advertise none --insecure
     eventually is_listening "$restricted_port"
-    run_tests unix-user "127.0.0.1:$restricted_port" -k restricted
+    DISTDBCTL=$bin/distdbctl DISTDB_SOCKET=$socket run_tests unix-user "127.0.0.1:$restricted_port" -k restricted
 fi
 
 step 'a user who may read only some keys'
