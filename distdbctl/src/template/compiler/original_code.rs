@@ -63,6 +63,13 @@ impl<'a> OriginalCode<'a> {
         matches!(self.operand(at), Some(Eq | Ne | Lt | Lte | Gt | Gte | In | Not | PerformTest(..)))
     }
 
+    /// Whether a false operand of the instruction `at` becomes the left side of an `or`.
+    pub(super) fn passes_false_to_or(&self, at: u32) -> bool {
+        let instruction = &self.instructions[at as usize];
+        matches!(instruction, JumpIfTrueOrPop(_))
+            || matches!(instruction, JumpIfFalseOrPop(to) if self.passes_false_to_or(*to))
+    }
+
     /// Whether the lookup `a.b` or `a[b]` at `at` must tolerate an undefined `a`. If the result is
     /// printed or used as a condition, that is an error in Ansible too.
     pub(super) fn may_chain(&self, at: u32) -> bool {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use minijinja::machinery::Instruction::{Jump, JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop};
 use minijinja::machinery::{self, Instruction, Instructions};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
@@ -87,7 +88,7 @@ impl<'a> CompiledTemplate<'a> {
 }
 
 fn jump_target(instruction: &Instruction<'_>) -> Option<u32> {
-    if let Instruction::Jump(to) = instruction { Some(*to) } else { None }
+    if let Jump(to) = instruction { Some(*to) } else { None }
 }
 
 /// Puts the literals back in place of their variables, and removes [`COLLECTION`] from the names of
@@ -108,7 +109,6 @@ fn resolve_names(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals)
 }
 
 fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
-    use Instruction::{Jump, JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop};
     // End the compiled template with a jump past the end. The loop below appends run-time checks
     // after this point, and execution must not fall through into them.
     let end = code.add(Jump(u32::MAX));
@@ -153,7 +153,7 @@ fn adapt(code: &mut Instructions<'_>, literals: &ExtractedJinjaLiterals) {
 /// instruction itself.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
 fn with_checks<'a>(code: &OriginalCode<'a>, at: u32, has_markup: bool) -> Vec<Instruction<'a>> {
-    use Instruction::{DiscardTop, DupTop, JumpIfFalse, LoadConst, Not, Swap, UnpackList};
+    use Instruction::{DiscardTop, DupTop, LoadConst, Not, Swap, UnpackList};
     let old = code.instructions[at as usize].clone();
     match old {
         // This instruction is the first comparison in a chain such as `a < b < c`. MiniJinja does
@@ -166,12 +166,11 @@ fn with_checks<'a>(code: &OriginalCode<'a>, at: u32, has_markup: bool) -> Vec<In
             _ => vec![filter(CHAIN, 2), UnpackList(2), LoadConst(0.into()), old, Swap, DiscardTop],
         },
         JumpIfFalse(_) | Not if !code.has_boolean_operand(at) => vec![filter(TRUTH, 1), old],
-        Instruction::JumpIfFalseOrPop(to) if !code.has_boolean_operand(at) => {
-            vec![DupTop, filter(TRUTH, 1), JumpIfFalse(to), DiscardTop]
-        }
-        Instruction::JumpIfTrueOrPop(to) if !code.has_boolean_operand(at) => {
-            vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to)]
-        }
+        JumpIfFalseOrPop(_) | JumpIfTrueOrPop(_) if code.has_boolean_operand(at) => vec![old],
+        // In `a and b or c`, `a` is only a condition, so `or` must not keep its text `no` or `off`.
+        JumpIfFalseOrPop(to) if code.passes_false_to_or(to) => vec![filter(TRUTH, 1), old],
+        JumpIfFalseOrPop(to) => vec![DupTop, filter(TRUTH, 1), JumpIfFalse(to), DiscardTop],
+        JumpIfTrueOrPop(to) => vec![DupTop, filter(TRUTH, 1), Not, JumpIfFalse(to)],
         Instruction::BuildMap(pairs) => {
             vec![Instruction::BuildList(Some(2 * pairs)), filter(MAP, 1)]
         }
@@ -265,6 +264,6 @@ fn filter(name: &str, operands: u16) -> Instruction<'_> {
 fn append<'a>(code: &mut Instructions<'a>, at: u32, steps: Vec<Instruction<'a>>, next: u32) -> u32 {
     let line = code.get_line(at).and_then(|line| line.try_into().ok()).unwrap_or(1);
     let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
-    code.add(Instruction::Jump(next));
+    code.add(Jump(next));
     positions[0]
 }
