@@ -60,16 +60,14 @@ fn int(arguments: &[Value]) -> Result<Value, Error> {
             let whole = format!("{:.0}", number.trunc()).parse::<i128>();
             whole.map(Value::from).map_err(|_| invalid("the number is out of range"))
         }
-        Err(_) => fallback(&value, default, 0.into()),
+        Err(_) => default.given.map_or_else(|| fallback(&value), Ok),
     }
 }
 
 fn float(arguments: &[Value]) -> Result<Value, Error> {
     let [value, default] = bind(arguments, "value default")?;
-    digits(&value)?
-        .parse::<f64>()
-        .map(Value::from)
-        .or_else(|_| fallback(&value, default, 0.0.into()))
+    let parsed = digits(&value)?.parse::<f64>().ok().map(Value::from);
+    parsed.or(default.given).map_or_else(|| float(&[fallback(&value)?]), Ok)
 }
 
 /// The filter `filesizeformat`. MiniJinja's version would print fractions of a byte, and give units
@@ -100,13 +98,9 @@ fn digits(value: &JinjaCallArgument) -> Result<String, Error> {
     Ok(if text.match_indices('_').all(is_between) { text.replace('_', "") } else { text })
 }
 
-fn fallback(
-    value: &JinjaCallArgument,
-    default: JinjaCallArgument,
-    zero: Value,
-) -> Result<Value, Error> {
-    let default = default.given.or(value.optional().is_none().then_some(zero));
-    default.ok_or_else(|| {
+/// Returns the number for a `value` without decimal digits: `none`, or a setting such as `yes`.
+fn fallback(value: &JinjaCallArgument) -> Result<Value, Error> {
+    value.optional().map_or(Some(0.into()), setting::number).ok_or_else(|| {
         invalid("the value is not a number; to allow that, give a default, as in int(0)")
     })
 }
