@@ -28,6 +28,18 @@ start_pipeline() {
     eventually test -e began -a -e reading
 }
 
+# `python3 launcher forward|keep CMD` survives TERM, and forwards it or not.
+write_launcher() {
+    cat >launcher <<'END'
+import signal, subprocess, sys
+child = subprocess.Popen(sys.argv[2:])
+forward = lambda *_: child.terminate()
+signal.signal(signal.SIGTERM, forward if sys.argv[1] == "forward" else lambda *_: None)
+open("ready", "w").close()
+child.wait()
+END
+}
+
 stop_wrapper() {
     kill "-${signal:-TERM}" "$wrapper"
     end_of "$helper"
@@ -137,20 +149,16 @@ END
 
 @test "a stop reaches a job's trap behind any launcher, and spares the trap's own command" {
     printf '#!/bin/sh\ntrap "./server cleanup; exit" TERM; ./server a; touch next\n' >script
-    cat >launcher <<'END'
-import signal, subprocess, sys
-child = subprocess.Popen(sys.argv[2:])
-forward = lambda *_: child.terminate()
-signal.signal(signal.SIGTERM, forward if sys.argv[1] == "forward" else lambda *_: None)
-open("began", "w").close()
-child.wait()
-END
+    printf 'all:\n\t./script\n' >Makefile
+    write_launcher
     chmod +x script
     for line in 'exec python3 launcher forward ./script' 'exec python3 launcher keep ./script' \
-        'python3 launcher keep flock file ./script; exit'; do
-        rm -f began
+        'python3 launcher keep flock file ./script; exit' 'exec python3 launcher keep make -s' \
+        'exec python3 launcher forward make -s' 'exec python3 launcher keep timeout 1h ./script'; do
+        echo "$line"
+        rm -f ready
         wrap 'lock l' -- sh -c "$line"
-        eventually test -s pid-a -a -e began
+        eventually test -s pid-a -a -e ready
         touch go
         kill "$wrapper"
         eventually test -s pid-cleanup
@@ -160,6 +168,103 @@ END
         has_got cleanup USR1
         [ ! -e next ]
     done
+}
+
+@test "behind a launcher that forwards the signal, a script's cleanup is not signalled again" {
+    printf '#!/bin/bash\ntrap "./server cleanup; touch cleaned" EXIT; sh -c "%s"\n' \
+        'touch began; exec tail -f never' >script
+    printf '#!/bin/sh\ntrap "touch cleaned; exit" TERM; touch began; while :; do /bin/true; done\n' >loop
+    write_launcher
+    chmod +x script loop
+    for line in 'exec timeout 1h ./script' 'timeout 1h ./script; exit' 'exec python3 launcher forward ./script' \
+        'exec timeout 1h flock file ./script' 'exec python3 launcher forward timeout 1h flock file ./script'; do
+        echo "$line"
+        rm -f began ready cleaned
+        wrap 'lock l' -- sh -c "$line"
+        eventually test -e began
+        [[ $line != *launcher* ]] || eventually test -e ready
+        kill "$wrapper"
+        eventually test -s pid-cleanup
+        began=$(now_ms)
+        eventually has_passed "$began" 1000
+        touch go
+        kill -USR1 "$(<pid-cleanup)"
+        end_of "$helper"
+        [ -e cleaned ]
+    done
+    # A busy loop looks like a running trap.
+    rm began ready cleaned
+    wrap 'lock l' -- python3 launcher keep ./loop
+    eventually test -e began -a -e ready
+    stop_wrapper
+    [ -e cleaned ]
+}
+
+@test "a stop spares a daemon that the job's trap starts" {
+    wrap 'lock l' -- bash -c 'trap "setsid -f ./server a; until [ -s pid-a ]; do :; done; exit" TERM
+        sh -c "touch began; exec tail -f never"'
+    eventually test -e began
+    stop_wrapper
+    helpers+=("$(<pid-a)")
+    refute is_dead "$(<pid-a)"
+    [ ! -e got-a ]
+}
+
+@test "if a forwarded signal ends a job's shell, its foreground command does not go on without the lock" {
+    for signal in HUP USR1; do
+        rm -f go
+        wrap 'lock l' -- sh -c "./server $signal; exit"
+        eventually test -s pid-$signal
+        kill -$signal "$wrapper"
+        eventually has_got $signal TERM
+        expect 4 ctl lock l -n -- true
+        touch go
+        end_of "$helper"
+    done
+}
+
+@test "a SIGHUP that the job has handled does not turn its end into a stop" {
+    wrap 'lock l' -- bash -c 'trap "touch reloaded" HUP; ./server a </dev/null & touch began
+        until [ -e reloaded ]; do read -rt 0.02 <>never; done; exit 0'
+    eventually test -e began -a -s pid-a
+    helpers+=("$(<pid-a)")
+    kill -HUP "$wrapper"
+    end_of "$helper"
+    [[ $code == 0 && ! -e got-a ]]
+}
+
+@test "a second request to stop a job also stops the sessions that its trap has begun" {
+    echo 'import subprocess; subprocess.run(["./server", "a"], start_new_session=True)' >waiter
+    wrap 'lock l' -- bash -c 'trap "trap - TERM; python3 waiter; exit" TERM
+        sh -c "touch began; exec tail -f never"'
+    eventually test -e began
+    kill "$wrapper"
+    eventually test -s pid-a
+    touch go
+    stop_wrapper
+    has_got a TERM
+}
+
+@test "register does not wait for ever for a reader that ignores TERM" {
+    prepare_pipeline
+    IS_DEAF=1 start_pipeline 'register s v' -- sh -c './dump | ./upload'
+    stop_wrapper
+    [ ! -e stored ]
+}
+
+@test "a service that reads a pipe has as long for its shutdown as without one" {
+    wrap 'exec app/ --restart' --kill-after 1h -- sh -c 'tail -f never | ./server $A'
+    job register s v -- sh -c 'tail -f never | ./server registered'
+    eventually test -s pid-1 -a -s pid-registered
+    kill "$helper"
+    ctl put app/A 2
+    eventually test -s got-1 -a -s got-registered
+    began=$(now_ms)
+    eventually has_passed "$began" 12000
+    touch go
+    eventually eval '[ "$(sort finished | xargs)" = "1 registered" ]'
+    eventually test -s pid-2
+    stop_wrapper
 }
 
 @test "a revoked lease lets the trap run, also behind a pipeline" {

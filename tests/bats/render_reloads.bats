@@ -104,6 +104,18 @@ SLOW='cat "$DISTDB_FILE" >>began; until [ -e go ]; do timeout 0.05 tail -f /dev/
     [ "$(xargs <began)" = '1 3' ]
 }
 
+@test "a slow reload that moves newer content away gets the file again" {
+    start_single
+    ctl put a 1
+    job render template file --reload "$SLOW; mv file live && echo >>ended"
+    eventually has began 1
+    ctl put a 2
+    eventually has file 2
+    touch go
+    eventually has_lines ended 2
+    refute grep failed said
+}
+
 @test "a stop reaches a reload beside a check, and the reload stays pending" {
     start_single
     ctl put a 1

@@ -109,7 +109,7 @@ impl DirectCommand {
     }
 
     /// Stops the command if a signal has asked for that while other code was reading the signals.
-    pub(crate) fn catch_up_on_stop(&mut self) {
+    pub(crate) fn forward_missed_stop(&mut self) {
         self.poll();
         let missed = self.signals.ending_without_key().filter(|signal| *signal != Signal::SIGHUP);
         let Some(signal) = missed.filter(|_| !self.is_stop_requested) else { return };
@@ -126,7 +126,7 @@ impl DirectCommand {
         self.poll();
         loop {
             if self.command_exit().is_some() {
-                self.run.instruct(RunInstruction::CommandEndSeen);
+                self.run.instruct(RunInstruction::CommandEndSeen { job_id: None });
                 self.poll();
             }
             match self.progress {

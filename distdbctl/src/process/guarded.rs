@@ -217,7 +217,8 @@ impl GuardedCommand {
         self.is_interrupted
     }
 
-    /// Whether the guard has got a signal that asks for a stop, as when systemd signals a whole unit.
+    /// Whether the guard has got a signal that asks for a stop, as when systemd signals a whole
+    /// unit.
     pub(crate) fn is_guard_signalled(&self) -> bool {
         self.is_guard_signalled
     }
@@ -243,12 +244,8 @@ impl GuardedCommand {
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
-            if let Some(job_id) =
-                self.job_id.filter(|_| !self.is_interrupted && !self.is_guard_signalled)
-            {
-                self.instruct(&RunInstruction::MayFree(job_id));
-            }
-            self.instruct(&RunInstruction::CommandEndSeen);
+            let job_id = self.job_id.filter(|_| !self.is_interrupted && !self.is_guard_signalled);
+            self.instruct(&RunInstruction::CommandEndSeen { job_id });
         }
     }
 

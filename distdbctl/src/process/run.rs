@@ -34,15 +34,15 @@ use crate::process::stopping::{
 };
 use crate::process::tree::{self, ProcessNames, ProcessTree};
 
-/// While a job's output is read, the end of each leftover wakes this process. After a listing, it rests this
-/// many times as long as the listing took, so that it leaves the CPU to the job.
+/// While a job's output is read, the end of each leftover wakes this process. After a listing, it
+/// rests this many times as long as the listing took, so that it leaves the CPU to the job.
 const REST_FACTOR: u32 = 9;
 
 /// The longest such rest, which may delay the beginning of a stop at a lease's deadline.
 const REST_MAX: Duration = Duration::from_millis(250);
 
-/// The commands that this process is running, each with its status once it has been reaped. `render`
-/// runs a check beside a reload, and each of these runs may reap the other's command.
+/// The commands that this process is running, each with its status once it has been reaped.
+/// `render` runs a check beside a reload, and each of these runs may reap the other's command.
 static COMMANDS: Mutex<BTreeMap<Pid, Option<ExitStatus>>> = Mutex::new(BTreeMap::new());
 
 /// A command that the user has given, and how it is to be stopped.
@@ -90,10 +90,10 @@ pub(crate) enum RunInstruction {
     /// `distdbctl` has seen the command's exit, and has passed on all signals that it had received
     /// by then. Only now can the supervisor tell whether the command was asked to stop, or has
     /// ended by itself.
-    CommandEndSeen,
-    /// No signal has interrupted the job with this id, so its leftovers are free of its lock if it
-    /// ends without a stop. See [`ended_guard`](super::helper::ended_guard).
-    MayFree(u128),
+    CommandEndSeen {
+        /// The id under which an [`ended_guard`](super::helper::ended_guard) frees the leftovers.
+        job_id: Option<u128>,
+    },
     /// Terminate the processes that the command left behind, even if its [`CommandKind`] lets them
     /// stay.
     EndLeftovers,
@@ -142,7 +142,8 @@ pub(crate) struct CommandRun {
     policy: StopPolicy,
     /// The descendants that this process had before it started the command, which must not be
     /// killed with it. For example, with `distdbctl ... 2> >(logger)`, the logger is a child of
-    /// distdbctl, because a process keeps its children across exec.
+    /// distdbctl, because a process keeps its children across exec. A stop adds the pids of the
+    /// processes that it spares, and the ids of their sessions.
     bystanders: BTreeSet<Pid>,
     /// The sessions of a job's daemons, which its stop has added to `bystanders`.
     pub(super) daemon_sessions: BTreeSet<Pid>,
@@ -153,7 +154,9 @@ pub(crate) struct CommandRun {
     exit: Option<CliExitCode>,
     /// Whether the command has exited, rather than died of a signal.
     has_exited: bool,
-    /// The id of [`RunInstruction::MayFree`].
+    /// The signals of each [`RunInstruction::Signal`] so far.
+    forwarded: BTreeSet<i32>,
+    /// The id of [`RunInstruction::CommandEndSeen`].
     job_id: Option<u128>,
     /// Whether the run has ended with processes in the command's session.
     has_left_processes: bool,
@@ -210,6 +213,7 @@ impl CommandRun {
             held_pipes: BTreeMap::new(),
             exit: None,
             has_exited: false,
+            forwarded: BTreeSet::new(),
             job_id: None,
             has_left_processes: false,
             death_signal,
@@ -264,7 +268,10 @@ impl CommandRun {
             RunInstruction::Until(deadlines) => self.policy.on_lease_deadlines(deadlines),
             // Once the command has been reaped, its pid may belong to another process.
             RunInstruction::Signal(_) if self.exit.is_some() => {}
-            RunInstruction::Signal(signal) => signal.send(self.command.pid, false),
+            RunInstruction::Signal(forwarded) => {
+                self.forwarded.insert(forwarded.signal.as_raw());
+                forwarded.send(self.command.pid, false);
+            }
             RunInstruction::UserStop(request) if self.is_echo_of_stop(request.sender) => {}
             RunInstruction::UserStop(request) => {
                 self.prepare_stop_of_hook(true);
@@ -274,8 +281,11 @@ impl CommandRun {
                 self.prepare_stop_of_hook(false);
                 self.policy.begin_stop(now, Some(kill_at));
             }
-            RunInstruction::CommandEndSeen => self.policy.on_command_end_seen(),
-            RunInstruction::MayFree(job_id) => self.job_id = Some(job_id),
+            RunInstruction::CommandEndSeen { job_id } => {
+                self.job_id = job_id;
+                let mut deaths = self.forwarded.iter().copied().map(CliExitCode::of_signal);
+                self.policy.on_command_end_seen(now, deaths.any(|exit| self.exit == Some(exit)));
+            }
             RunInstruction::EndLeftovers => self.policy.forbid_leftovers(),
             RunInstruction::Begin => self.may_begin = true,
         }
@@ -354,15 +364,24 @@ impl CommandRun {
             }
             let now = BootClockInstant::now();
             let facts = self.policy.needed_facts(now);
-            self.spare_daemons();
+            self.spare_orphans_of_other_hook();
             let is_only_waiting = facts != NeededFacts::Nothing && !self.policy.is_ending();
             if is_only_waiting && now < self.rests_until {
                 return Some(self.rests_until);
             }
-            let Some(tree) = self.list(facts, self.policy.kill_at(now)) else {
+            let Some(mut tree) = self.list(facts, self.policy.kill_at(now)) else {
                 // KILL is due, unless the caller has a later deadline.
                 return Some(now);
             };
+            if self.policy.may_find_daemons(tree.processes()) {
+                tree = tree.with_roles();
+                let sessions = self.policy.choose_daemons(tree.processes());
+                if !sessions.is_empty() {
+                    self.bystanders.extend(&sessions);
+                    self.daemon_sessions.extend(sessions);
+                    continue;
+                }
+            }
             if self.exit.is_some() && tree.is_empty() {
                 return None;
             }
@@ -393,13 +412,8 @@ impl CommandRun {
         }
     }
 
-    /// Adds the processes to `bystanders` that a stop must spare.
-    fn spare_daemons(&mut self) {
-        let list = || ProcessTree::read(&self.bystanders).with_roles().processes().to_vec();
-        let sessions = self.policy.choose_daemons(list);
-        self.bystanders.extend(&sessions);
-        self.daemon_sessions.extend(sessions);
-        // Beside another hook, an orphan that no listing of this run has shown may be the other's.
+    /// Beside another hook, an orphan that no listing of this run has shown may be that hook's.
+    fn spare_orphans_of_other_hook(&mut self) {
         if self.policy.is_ending() && commands().keys().any(|pid| *pid != self.command.pid) {
             let tree = ProcessTree::read(&self.bystanders);
             let orphans = tree.processes().iter().filter(|process| process.parent.is_none());
@@ -424,9 +438,8 @@ impl CommandRun {
         let tree = match facts {
             NeededFacts::Nothing => ProcessTree::default(),
             NeededFacts::Processes => ProcessTree::read(&self.bystanders),
-            NeededFacts::Inputs => {
-                ProcessTree::read(&self.bystanders).with_inputs(&self.inherited_files, until)?
-            }
+            NeededFacts::StdinStates => ProcessTree::read(&self.bystanders)
+                .with_stdin_states(&self.inherited_files, until)?,
             NeededFacts::ShellsAndPipes => ProcessTree::read(&self.bystanders)
                 .with_shells_and_pipes(&self.inherited_files, until)?,
         };
@@ -479,7 +492,9 @@ impl CommandRun {
             }
         }
         // A stopped process can't act on its signal until it is resumed.
-        for (pid, _) in deliveries.iter().filter(|(_, signal)| *signal != Signal::SIGKILL) {
+        let must_act =
+            |signal: &SignalNumber| !signal.is_among(&[Signal::SIGKILL, Signal::SIGSTOP]);
+        for (pid, _) in deliveries.iter().filter(|(_, signal)| must_act(signal)) {
             SignalNumber::from(Signal::SIGCONT).send_to(*pid);
         }
         let is_killing = self.policy.kill_reason().is_some();

@@ -15,19 +15,21 @@
 //!    command alone instead. A terminal's signals are never translated.
 //! 2. **A stop travels downwards.** Once the command has ended, each orphan that has not had TERM
 //!    gets it, as in rule 1. So a master process can stop its own workers.
-//! 3. **A pipe's reader is spared** until its writers in the run have been gone for 2 s, so a logger
-//!    outlives the cleanup that it logs. If only orphans still write to it, or to a
-//!    shell's `$(...)`, they get TERM at once.
+//! 3. **A pipe's reader is spared** until its writers in the run have been gone for 2 s, so a
+//!    logger outlives the cleanup that it logs. If only orphans still write to it, or to a shell's
+//!    `$(...)`, they get TERM at once.
 //! 4. **A reader of data sees no end of input** when its writer is stopped, because the pipe is
-//!    held open. It gets TERM as in rule 3, and KILL 10 s later. A pipe that is a writer's stderr is
-//!    a log, and ends, because sed and gzip flush only then.
-//! 5. **A stop spares a job's daemons,** which are chosen before its first signal.
-//! 6. **A stopped run ends with its last process.** KILL comes only at a deadline: that of the
-//!    lease, of `--kill-after` or of `--command-timeout`. Without one, it comes a minute after the
-//!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too. A
-//!    process that survives KILL is waited for.
-//! 7. **If the command ends without a stop,** [`LeftoverRule`] says what happens to the leftovers. A
-//!    stop that begins meanwhile takes over.
+//!    held open. It gets TERM as in rule 3, and KILL 10 s later. Under `register`, or in a stop
+//!    with a deadline, that KILL is only for a reader that ignores TERM. A pipe that is a writer's
+//!    stderr is a log, and ends, because sed and gzip flush only then.
+//! 5. **A stop spares a job's daemons,** also those that its trap starts. A session that belongs to
+//!    the job when a stop is requested stays the job's.
+//! 6. **A stopped run ends with its last process.** The whole run gets KILL only at a deadline:
+//!    that of the lease, of `--kill-after` or of `--command-timeout`. Without one, KILL comes a
+//!    minute after the command's end, except for `register`. A further Ctrl-C after the command's
+//!    end kills, too. A process that survives KILL is waited for.
+//! 7. **If the command ends without a stop,** [`LeftoverRule`] says what happens to the leftovers.
+//!    A stop that begins meanwhile takes over.
 //! 8. **Nobody waits in silence.** A slow end is reported, with the processes that it waits for.
 //!
 //! # Properties
@@ -36,8 +38,8 @@
 //! ways. The seeded tests check these properties with model processes and with real ones:
 //!
 //! - No process gets TERM twice, unless the user sends it twice.
-//! - No process gets a signal while its parent runs, unless that parent is a shell that has had one,
-//!   the process is a job's shell with a trap, or it reads a held pipe.
+//! - No process gets a signal while its parent runs, unless that parent is a shell that has had
+//!   one, the process leads to a job's shell with a trap, or it reads a held pipe.
 //! - A shell's trap runs, unless a process that has had the signal ignores it.
 //! - No reader of data outlives a stopped writer without its pipe being held.
 //! - A job that nobody stops gets no signal, and lasts until its output is read.
@@ -74,7 +76,7 @@ use serde::{Deserialize, Serialize};
 use crate::process::boottime::BootClockInstant;
 use crate::process::forward::ForwardedSignal;
 use crate::process::signal_number::SignalNumber;
-use crate::process::stopping::graph::{Input, Process};
+use crate::process::stopping::graph::{Process, StdinState};
 use crate::process::stopping::job::{JobEnd, LOOK_PAUSE};
 use crate::process::stopping::recipients::{Deliveries, PIPE_DRAIN_TIME, Recipients};
 
@@ -175,8 +177,8 @@ pub(crate) struct UserStopRequest {
 pub(super) enum NeededFacts {
     Nothing,
     Processes,
-    /// Also the [`Input`] of each process.
-    Inputs,
+    /// Also the [`StdinState`] of each process.
+    StdinStates,
     /// Also which processes are shells, and which pipes connect them. That takes longer to read.
     ShellsAndPipes,
 }
@@ -250,7 +252,11 @@ pub(super) struct StopPolicy {
     leftover_rule: LeftoverRule,
     leftovers: LeftoverPhase,
     job_end: JobEnd,
-    has_chosen_daemons: bool,
+    /// The sessions that belonged to a job when a stop was requested, such as that of `su`. Their
+    /// orphans are no daemons.
+    job_sessions: BTreeSet<Pid>,
+    /// Whether `job_sessions` has those of the latest request.
+    has_job_sessions: bool,
     /// When the run first got KILL, and why.
     killed: Option<(BootClockInstant, KillReason)>,
     /// The notices about processes that outlive the command or KILL. Each is given only once.
@@ -319,6 +325,8 @@ impl StopPolicy {
         let is_check = kind == CommandKind::HealthCheck;
         let leftovers =
             if is_check { LeftoverPhase::Confirmed } else { LeftoverPhase::Unconfirmed };
+        let mut recipients = Recipients::new(command, kind == CommandKind::Job);
+        recipients.held.kills_readers = kind != CommandKind::Registered;
         Self {
             kind,
             stop_signal,
@@ -327,11 +335,12 @@ impl StopPolicy {
             is_late: false,
             command_ended_at: None,
             stop: None,
-            recipients: Recipients::new(command, kind == CommandKind::Job),
+            recipients,
             leftover_rule: kind.leftover_rule(),
             leftovers,
             job_end: JobEnd::default(),
-            has_chosen_daemons: false,
+            job_sessions: [session, command].into(),
+            has_job_sessions: false,
             killed: None,
             notified: Vec::new(),
         }
@@ -362,7 +371,7 @@ impl StopPolicy {
         match notice {
             StopNotice::SlowJob => self.job_end.readers.contains(&process.pid),
             StopNotice::ReadersLeft => {
-                process.input == Input::PipeWithWriter && !self.is_daemon(process)
+                process.stdin == StdinState::PipeWithWriter && !self.is_daemon(process)
             }
             StopNotice::SlowCommand { .. }
             | StopNotice::SlowLeftovers
@@ -371,15 +380,26 @@ impl StopPolicy {
         }
     }
 
-    /// Once, at the beginning of a job's stop, returns the sessions that the stop spares (rule 5).
-    /// `list` returns the run with the roles of its processes. Leave these sessions out of all later
-    /// listings.
-    pub(super) fn choose_daemons(&mut self, list: impl FnOnce() -> Vec<Process>) -> BTreeSet<Pid> {
-        if self.kind != CommandKind::Job || self.stop.is_none() || self.has_chosen_daemons {
-            return BTreeSet::new();
+    /// Whether [`Self::choose_daemons`] must be called before the next step.
+    pub(super) fn may_find_daemons(&self, run: &[Process]) -> bool {
+        let is_known = |session| self.job_sessions.contains(&session);
+        let has_unknown = run.iter().any(|process| !process.session.is_some_and(is_known));
+        self.is_stopping_job() && (has_unknown || !self.has_job_sessions)
+    }
+
+    /// Returns the sessions that a job's stop spares (rule 5), to be left out of all later
+    /// listings. `run` must have the roles of its processes.
+    pub(super) fn choose_daemons(&mut self, run: &[Process]) -> BTreeSet<Pid> {
+        let [daemons, of_job] = job::sort_sessions(run, &self.job_sessions);
+        if !self.has_job_sessions {
+            self.has_job_sessions = true;
+            self.job_sessions = of_job;
         }
-        self.has_chosen_daemons = true;
-        job::daemon_sessions(&list(), self.sessions)
+        daemons
+    }
+
+    fn is_stopping_job(&self) -> bool {
+        self.kind == CommandKind::Job && self.stop.is_some()
     }
 
     /// The pipes whose write end must be open before the signals of the latest step are sent.
@@ -404,6 +424,7 @@ impl StopPolicy {
         let is_interrupt = request.is_from_terminal && request.signal == Signal::SIGINT;
         let is_quit = request.signal == Signal::SIGQUIT;
         let is_repeated = self.stop.is_some();
+        self.has_job_sessions = false;
         let own = self.own_stop_signal();
         let is_translated = self.stop_signal.is_some() && !request.is_from_terminal;
         let forward = if is_translated { Some(own) } else { request.forward };
@@ -429,7 +450,8 @@ impl StopPolicy {
     pub(super) fn begin_stop(&mut self, now: BootClockInstant, kill_at: Option<BootClockInstant>) {
         let own = self.own_stop_signal();
         if let Some(kill_at) = kill_at {
-            self.recipients.held.hurry(kill_at - now);
+            self.recipients.shorten_waits(kill_at - now);
+            self.recipients.held.kills_readers = false;
         }
         let stop = self.stop.get_or_insert_with(|| Stop::new(now, false));
         stop.kill_at = stop.kill_at.into_iter().chain(kill_at).min();
@@ -444,7 +466,12 @@ impl StopPolicy {
     }
 
     /// Records that `distdbctl` has passed on all signals that may have ended the command.
-    pub(super) fn on_command_end_seen(&mut self) {
+    /// `is_signalled` says that it died of one that begins no stop, such as SIGHUP. A job is then
+    /// stopped, because a shell's foreground command must not go on without the lock.
+    pub(super) fn on_command_end_seen(&mut self, now: BootClockInstant, is_signalled: bool) {
+        if is_signalled && self.kind == CommandKind::Job {
+            self.begin_stop(now, None);
+        }
         if self.leftovers == LeftoverPhase::Unconfirmed {
             self.leftovers = LeftoverPhase::Confirmed;
         }
@@ -474,7 +501,7 @@ impl StopPolicy {
     pub(super) fn needed_facts(&mut self, now: BootClockInstant) -> NeededFacts {
         if now >= self.lease.term_at.min(self.lease.kill_at) && !self.is_late {
             self.is_late = true;
-            self.recipients.held.hurry(self.lease.kill_at - now);
+            self.recipients.shorten_waits(self.lease.kill_at - now);
             self.begin_stop(now, None);
         }
         let has_ended = self.command_ended_at.is_some();
@@ -483,8 +510,8 @@ impl StopPolicy {
         } else if self.recipients.has_pending() || has_ended && self.is_ending() {
             NeededFacts::ShellsAndPipes
         } else if has_ended && self.leftover_rule == LeftoverRule::AwaitReaders {
-            NeededFacts::Inputs
-        } else if has_ended {
+            NeededFacts::StdinStates
+        } else if has_ended || self.is_stopping_job() {
             NeededFacts::Processes
         } else {
             NeededFacts::Nothing
@@ -621,7 +648,7 @@ impl StopPolicy {
     ) -> StopStep {
         let leftovers: Vec<_> = run.iter().filter(|process| !self.is_daemon(process)).collect();
         let has_only_daemons = leftovers.is_empty() && !run.is_empty();
-        if has_only_daemons || self.job_end.look(now, &leftovers) {
+        if has_only_daemons || self.job_end.has_ended(now, &leftovers) {
             let notice = StopNotice::ReadersLeft;
             let has_readers = leftovers.iter().any(|process| self.is_named_in(notice, process));
             let is_due = has_readers && self.note_once(notice);

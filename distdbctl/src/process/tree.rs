@@ -21,7 +21,7 @@ use crate::helper_processes;
 use crate::process::boottime::BootClockInstant;
 use crate::process::descriptors::{self, Descriptor};
 use crate::process::helper::ended_guard;
-use crate::process::stopping::graph::{Input, Process, Role, SignalMask};
+use crate::process::stopping::graph::{Process, Role, SignalMask, StdinState};
 
 /// The programs that run a trap only after their foreground child has ended.
 const SHELLS: &[&str] = &[
@@ -70,6 +70,7 @@ struct ProcEntry {
     name: String,
     is_zombie: bool,
     is_runnable: bool,
+    is_paused: bool,
     ignores: SignalMask,
     catches: SignalMask,
 }
@@ -105,9 +106,15 @@ impl ProcessTree {
                     continue;
                 }
                 parents.push_back((entry.pid, Some(pid)));
-                let ProcEntry { is_runnable, ignores, catches, .. } = entry;
-                let process = Process::new(pid, parent);
-                tree.processes.push(Process { session, is_runnable, ignores, catches, ..process });
+                tree.processes.push(Process {
+                    session,
+                    group: getpgid(Some(pid)).ok(),
+                    is_runnable: entry.is_runnable,
+                    is_paused: entry.is_paused,
+                    ignores: entry.ignores,
+                    catches: entry.catches,
+                    ..Process::new(pid, parent)
+                });
                 tree.entries.push(entry);
             }
         }
@@ -122,8 +129,8 @@ impl ProcessTree {
         self
     }
 
-    /// Finds out the [`Input`] of each process. Returns `None` if that is not done by `until`.
-    pub(super) fn with_inputs(
+    /// Finds out the [`StdinState`] of each process. Returns `None` if that is not done by `until`.
+    pub(super) fn with_stdin_states(
         mut self,
         inherited: &BTreeSet<PathBuf>,
         until: BootClockInstant,
@@ -132,18 +139,18 @@ impl ProcessTree {
             check_time(until)?;
             let Some(stdin) = Descriptor::of(entry.pid, 0) else { continue };
             if inherited.contains(&stdin.file) {
-                process.input = Input::Inherited;
+                process.stdin = StdinState::Inherited;
                 continue;
             }
             process.role = role_of(entry.pid);
             // While a shell redirects its stdin for one command, it keeps the pipe elsewhere.
             let mut pipes = awaited_pipes(process.role, entry.pid, inherited);
             if stdin.is_pipe() && stdin.only_reads() {
-                process.input = Input::PipeWithWriter;
+                process.stdin = StdinState::PipeWithWriter;
                 pipes.push(stdin);
             }
             if pipes.iter().any(Descriptor::has_lost_all_writers) {
-                process.input = Input::PipeWithoutWriter;
+                process.stdin = StdinState::PipeWithoutWriter;
             }
         }
         Some(self)
@@ -167,13 +174,13 @@ impl ProcessTree {
             let mut pipes: Vec<_> =
                 numbers.filter_map(|number| Descriptor::of(entry.pid, *number)).collect();
             pipes.retain(|pipe| !inherited.contains(&pipe.file) && pipe.is_pipe());
-            process.reads =
+            process.stdin_pipe =
                 pipes.iter().find(|pipe| pipe.number == 0).map(|pipe| pipe.file.clone());
             let awaited = awaited_pipes(process.role, entry.pid, inherited);
-            process.awaits = awaited.iter().map(|pipe| pipe.file.clone()).collect();
+            process.other_read_pipes = awaited.iter().map(|pipe| pipe.file.clone()).collect();
             self.pipes
                 .extend(pipes.into_iter().chain(awaited).map(|pipe| (pipe.file.clone(), pipe)));
-            stdins_by_parent.entry(process.parent).or_default().extend(process.reads.clone());
+            stdins_by_parent.entry(process.parent).or_default().extend(process.stdin_pipe.clone());
             named_by_pid.insert(entry.pid, named);
         }
         let listed = self.processes.iter_mut().zip(&self.entries);
@@ -187,8 +194,8 @@ impl ProcessTree {
                 // its neighbours, as in `sudo server | logger`.
                 let parents = [process.parent, Some(process.pid)];
                 let stdins = parents.iter().filter_map(|pid| stdins_by_parent.get(pid));
-                process.writes = stdins.flatten().cloned().collect();
-                process.outputs = process.writes.clone();
+                process.write_ends = stdins.flatten().cloned().collect();
+                process.given_outputs = process.write_ends.clone();
             }
         }
         Some(self)
@@ -297,19 +304,20 @@ fn awaited_pipes(role: Role, pid: Pid, inherited: &BTreeSet<PathBuf>) -> Vec<Des
     pipes
 }
 
-/// Notes how `process` uses the pipes that it has `open`. Its arguments name the descriptors `named`.
+/// Notes how `process` uses the pipes that it has `open`. Its arguments name the descriptors
+/// `named`.
 fn add_pipes(process: &mut Process, open: &[Descriptor], named: &[i32]) {
     for pipe in open {
         let is_named = named.contains(&pipe.number) || !pipe.is_unnamed_pipe();
         if pipe.only_writes() {
-            process.writes.push(pipe.file.clone());
+            process.write_ends.push(pipe.file.clone());
             if pipe.number == 2 {
                 process.stderr = Some(pipe.file.clone());
             } else if pipe.number == 1 || is_named || process.role == Role::Shell {
-                process.outputs.push(pipe.file.clone());
+                process.given_outputs.push(pipe.file.clone());
             }
         } else if (pipe.number == 0 || is_named) && pipe.only_reads() {
-            process.inputs.push(pipe.file.clone());
+            process.given_inputs.push(pipe.file.clone());
         }
     }
 }
@@ -328,6 +336,7 @@ fn parse_role(command_line: &str) -> Role {
     match program.trim_matches(is_decoration) {
         name if SHELLS.contains(&name) => Role::Shell,
         name if RELAYS.contains(&name) => Role::Relay,
+        "timeout" if !command_line.contains("\0--foreground\0") => Role::GroupRelay,
         "distdbctl" => Role::Wrapper,
         _ => Role::Other,
     }
@@ -441,6 +450,7 @@ fn parse_stat(stat: &str) -> Option<ProcEntry> {
         // A process whose main thread has ended is shown as a zombie while its other threads run.
         is_zombie: field(3)? == "Z" && field(20) == Some("1"),
         is_runnable: matches!(field(3)?, "R" | "D"),
+        is_paused: matches!(field(3)?, "T" | "t"),
         ignores: mask(33),
         catches: mask(34),
     })
@@ -484,7 +494,7 @@ mod tests {
         {
             assert_eq!(parse_role(line), Role::Shell, "{line:?}");
         }
-        for line in ["", "ssh\0sh\0", "timeout\x005\0bash\0", "busybox\0httpd\0", "npm start\0"] {
+        for line in ["", "ssh\0sh\0", "nice\0bash\0", "busybox\0httpd\0", "npm start\0"] {
             assert_eq!(parse_role(line), Role::Other, "{line:?}");
         }
     }

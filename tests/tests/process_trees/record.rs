@@ -82,8 +82,8 @@ impl Baseline {
         iter::successors(first, |(_, member)| self.members.get_key_value(&member.parent?)).collect()
     }
 
-    /// Whether `pid` is in a session of which every process is an orphan, or was detached by a shell,
-    /// or descends from such a process.
+    /// Whether `pid` is in a session of which every process is an orphan, or was detached by a
+    /// shell, or descends from such a process.
     pub(super) fn is_daemon(&self, pid: Pid) -> bool {
         let has_detached = |(_, member): &(&Pid, &Member)| {
             let parent = member.parent.and_then(|parent| self.members.get(&parent));

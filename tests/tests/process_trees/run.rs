@@ -269,7 +269,8 @@ impl<'case> TreeRun<'case> {
         Ok(())
     }
 
-    /// The oldest stand-in that the wrapper may wait for. After a job's own end, that is only a reader.
+    /// The oldest stand-in that the wrapper may wait for. After a job's own end, that is only a
+    /// reader.
     fn next_to_dismiss(&self, baseline: &Baseline) -> Option<&StandIn> {
         let has_ended = self.case.stop == Stop::CmdEnds;
         self.log.running().find(|stand_in| !has_ended || baseline.is_below_reader(stand_in.pid))

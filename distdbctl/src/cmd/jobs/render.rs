@@ -97,7 +97,8 @@ impl RenderLoop<'_> {
         Ok(ProcessTermination::With(CliExitCode::FOUND_SOMETHING))
     }
 
-    /// Renders the template, which may take seconds. A signal has to wait only if a reload must get it.
+    /// Renders the template, which may take seconds. A signal has to wait only if a reload must get
+    /// it.
     fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
         if self.hooks.is_reloading() {
             return self.content.fill(output);
@@ -195,8 +196,8 @@ impl RenderLoop<'_> {
         Ok((verdict != CliExitCode::DONE).then(|| self.rejection(verdict)))
     }
 
-    /// Runs or awaits a pending reload, but only until the next pass is due. Returns a warning if the
-    /// reload has failed.
+    /// Runs or awaits a pending reload, but only until the next pass is due. Returns a warning if
+    /// the reload has failed.
     fn reload(&mut self, output: &CliOutputStreams) -> Result<Option<String>, CliError> {
         if self.signals.ending().is_some() {
             return Ok(None);

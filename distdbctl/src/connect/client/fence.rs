@@ -140,8 +140,8 @@ impl WriteFence {
         }
     }
 
-    /// If `error` is the refusal of a token, drops the locks of jobs that have ended without a stop.
-    /// Returns whether there were any, so that the write is worth another attempt.
+    /// If `error` is the refusal of a token, drops the locks of jobs that have ended without a
+    /// stop. Returns whether there were any, so that the write is worth another attempt.
     pub(super) fn drop_freed_after(&mut self, error: &CliError) -> bool {
         let count = self.locks.len();
         if error.fenced {

@@ -20,7 +20,7 @@
 //!    |<-------------------------|<--------------------------|
 //!    | end seen                 |                           |
 //!    |------------------------->|                           |
-//!    | ended                    | its last descendant ends  |
+//!    | ended                    | the run is over           |
 //!    |<-------------------------|<--------------------------|
 //! ```
 //!
@@ -172,9 +172,9 @@ impl GuardProcess {
             let notify = |notice, names| {
                 report(&self.reports, &GuardProcessReport::Notice(notice, names));
             };
-            let had_daemons = !self.run.daemon_sessions.is_empty();
+            let daemon_count = self.run.daemon_sessions.len();
             let progress = self.run.advance(notify);
-            if !had_daemons && !self.run.daemon_sessions.is_empty() {
+            if self.run.daemon_sessions.len() > daemon_count {
                 let sessions = self.run.daemon_sessions.iter().map(|session| session.as_raw());
                 report(&self.reports, &GuardProcessReport::Spares(sessions.collect()));
             }

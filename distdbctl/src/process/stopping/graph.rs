@@ -14,6 +14,8 @@ pub(in crate::process) enum Role {
     Shell,
     /// It forwards TERM to its children, and waits for them, as make and sudo do.
     Relay,
+    /// It forwards a signal to the whole process group that it leads, as timeout(1) does.
+    GroupRelay,
     /// It is a nested `distdbctl` or its guard, and so applies these rules itself.
     Wrapper,
     /// It is left to stop its children in its own way.
@@ -22,7 +24,7 @@ pub(in crate::process) enum Role {
 
 /// The stdin of a process that has outlived a job's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::process) enum Input {
+pub(in crate::process) enum StdinState {
     /// /dev/null, or a file or pipe that the command has inherited.
     Inherited,
     PipeWithWriter,
@@ -50,22 +52,24 @@ pub(in crate::process) struct Process {
     pub(in crate::process) parent: Option<Pid>,
     /// `None` if the process has just ended.
     pub(in crate::process) session: Option<Pid>,
+    pub(in crate::process) group: Option<Pid>,
     pub(in crate::process) is_runnable: bool,
+    pub(in crate::process) is_paused: bool,
     pub(in crate::process) ignores: SignalMask,
     pub(in crate::process) catches: SignalMask,
     pub(in crate::process) role: Role,
-    pub(in crate::process) input: Input,
+    pub(in crate::process) stdin: StdinState,
     /// The pipe that is its stdin.
-    pub(in crate::process) reads: Option<PathBuf>,
+    pub(in crate::process) stdin_pipe: Option<PathBuf>,
     /// For a shell, the other pipes that it reads, such as that of a `$(...)`.
-    pub(in crate::process) awaits: Vec<PathBuf>,
+    pub(in crate::process) other_read_pipes: Vec<PathBuf>,
     /// The pipes that it has open only for writing.
-    pub(in crate::process) writes: Vec<PathBuf>,
+    pub(in crate::process) write_ends: Vec<PathBuf>,
     /// The pipes that it was given to read, as its stdin or as an argument such as `<(...)`.
-    pub(in crate::process) inputs: Vec<PathBuf>,
+    pub(in crate::process) given_inputs: Vec<PathBuf>,
     /// The pipes that it was given to write, as its stdout or as an argument; for a shell, all. A
     /// pipe that a program has created for its own child is not among them.
-    pub(in crate::process) outputs: Vec<PathBuf>,
+    pub(in crate::process) given_outputs: Vec<PathBuf>,
     pub(in crate::process) stderr: Option<PathBuf>,
 }
 
@@ -75,16 +79,18 @@ impl Process {
             pid,
             parent,
             session: None,
+            group: None,
             is_runnable: false,
+            is_paused: false,
             ignores: SignalMask::default(),
             catches: SignalMask::default(),
             role: Role::Other,
-            input: Input::Other,
-            reads: None,
-            awaits: Vec::new(),
-            writes: Vec::new(),
-            inputs: Vec::new(),
-            outputs: Vec::new(),
+            stdin: StdinState::Other,
+            stdin_pipe: None,
+            other_read_pipes: Vec::new(),
+            write_ends: Vec::new(),
+            given_inputs: Vec::new(),
+            given_outputs: Vec::new(),
             stderr: None,
         }
     }
@@ -95,7 +101,7 @@ pub(super) struct ProcessGraph<'a> {
     pub(super) processes: BTreeMap<Pid, &'a Process>,
     children: BTreeMap<Pid, Vec<Pid>>,
     pub(super) writers: BTreeMap<&'a Path, Vec<Pid>>,
-    /// For each pipe, the processes that have it among their [`Process::inputs`].
+    /// For each pipe, the processes that have it among their [`Process::given_inputs`].
     pub(super) readers: BTreeMap<&'a Path, Vec<Pid>>,
     /// The pipes that are the stderr of a process.
     pub(super) logs: BTreeSet<&'a Path>,
@@ -112,10 +118,10 @@ impl<'a> ProcessGraph<'a> {
             if let Some(parent) = process.parent {
                 children.entry(parent).or_default().push(process.pid);
             }
-            for pipe in &process.writes {
+            for pipe in &process.write_ends {
                 writers.entry(pipe.as_path()).or_default().push(process.pid);
             }
-            for pipe in &process.inputs {
+            for pipe in &process.given_inputs {
                 readers.entry(pipe.as_path()).or_default().push(process.pid);
             }
         }
@@ -136,27 +142,42 @@ impl<'a> ProcessGraph<'a> {
         self.processes.get(&pid)?.parent
     }
 
-    /// Follows sole children from `launcher` down to a shell that catches `signal`. It does not pass
-    /// a nested `distdbctl`.
-    pub(super) fn trap_below(&self, mut launcher: Pid, signal: SignalNumber) -> Option<Pid> {
+    /// Whether `pid` is in the session of `command`, but in another process group.
+    pub(super) fn has_own_group(&self, pid: Pid, command: Pid) -> bool {
+        let both = self.processes.get(&pid).zip(self.processes.get(&command));
+        both.is_some_and(|(one, other)| one.session == other.session && one.group != other.group)
+    }
+
+    /// The other members of the process group that `leader` leads.
+    pub(super) fn group_of(&self, leader: Pid) -> Vec<Pid> {
+        let members = self.processes.values().filter(|process| process.group == Some(leader));
+        members.map(|process| process.pid).filter(|pid| *pid != leader).collect()
+    }
+
+    /// Follows sole children from `launcher` down to a shell that catches `signal`, and returns the
+    /// first relay on the way, or else that shell. It does not pass a nested `distdbctl`.
+    pub(super) fn way_to_trap(&self, mut launcher: Pid, signal: SignalNumber) -> Option<Pid> {
+        let mut relay = None;
         while let [child] = *self.children_of(launcher) {
             match self.role_of(child) {
                 Role::Shell if self.processes[&child].catches.contains(signal) => {
-                    return Some(child);
+                    return relay.or(Some(child));
                 }
-                Role::Shell | Role::Relay | Role::Other => launcher = child,
+                Role::Relay | Role::GroupRelay => relay = relay.or(Some(child)),
+                Role::Shell | Role::Other => {}
                 Role::Wrapper => break,
             }
+            launcher = child;
         }
         None
     }
 
     pub(super) fn awaited_by(&self, pid: Pid) -> &'a [PathBuf] {
-        self.processes.get(&pid).map_or(&[], |process| &process.awaits)
+        self.processes.get(&pid).map_or(&[], |process| &process.other_read_pipes)
     }
 
     pub(super) fn stdin_of(&self, pid: Pid) -> Option<&'a Path> {
-        self.processes.get(&pid)?.reads.as_deref()
+        self.processes.get(&pid)?.stdin_pipe.as_deref()
     }
 
     /// Returns the processes through which a stop must travel before `pipe` is closed: its writers,
@@ -172,7 +193,8 @@ impl<'a> ProcessGraph<'a> {
                     continue;
                 };
                 pending.extend(process.parent);
-                if let Some(pipe) = process.reads.as_deref().filter(|pipe| pipes.insert(pipe)) {
+                if let Some(pipe) = process.stdin_pipe.as_deref().filter(|pipe| pipes.insert(pipe))
+                {
                     pending.extend(writers.get(pipe).into_iter().flatten());
                 }
             }

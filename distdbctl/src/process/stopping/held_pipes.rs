@@ -15,6 +15,10 @@ use crate::process::stopping::recipients::{Deliveries, PIPE_DRAIN_TIME};
 /// The time between TERM and KILL for the reader of a held pipe, which may be waiting for its end.
 pub(super) const READER_KILL_AFTER: Duration = Duration::from_secs(10);
 
+/// If KILL is near, one pipe's readers get at most this fraction of the time until then. A script's
+/// trap runs only after its whole pipeline has ended, and needs most of that time.
+const DRAINS_BEFORE_KILL: u32 = 8;
+
 /// Each held pipe takes one of the usual 1,024 descriptors, and the listings need some, too.
 const HELD_MAX: usize = 900;
 
@@ -26,6 +30,9 @@ pub(super) struct HeldPipes {
     pipes: BTreeMap<PathBuf, HeldPipe>,
     /// How long the readers of a held pipe are spared after its last writer has gone.
     drain_time: Duration,
+    /// Whether [`READER_KILL_AFTER`] also applies to a reader that catches TERM, and so may be a
+    /// server that shuts down. It does not if the user has chosen another limit.
+    pub(super) kills_readers: bool,
 }
 
 #[derive(Debug)]
@@ -37,17 +44,16 @@ struct HeldPipe {
 
 impl HeldPipes {
     pub(super) fn new() -> Self {
-        Self { pipes: BTreeMap::new(), drain_time: PIPE_DRAIN_TIME }
+        Self { pipes: BTreeMap::new(), drain_time: PIPE_DRAIN_TIME, kills_readers: true }
     }
 
     pub(super) fn pipes(&self) -> impl Iterator<Item = &Path> {
         self.pipes.keys().map(PathBuf::as_path)
     }
 
-    /// Prepares for KILL after `time`. A script's trap runs only after its whole pipeline has ended,
-    /// so the readers must leave it most of that time.
-    pub(super) fn hurry(&mut self, time: Duration) {
-        self.drain_time = self.drain_time.min(time / 8);
+    /// Prepares for a KILL of the whole run after `time`.
+    pub(super) fn shorten_drain_time(&mut self, time: Duration) {
+        self.drain_time = self.drain_time.min(time / DRAINS_BEFORE_KILL);
     }
 
     /// How long the readers of `pipe` are spared after its last writer has gone.
@@ -55,8 +61,8 @@ impl HeldPipes {
         if self.pipes.contains_key(pipe) { self.drain_time } else { PIPE_DRAIN_TIME }
     }
 
-    /// Holds the outputs of the processes that are about to get a signal, and in turn the outputs of
-    /// their readers.
+    /// Holds the outputs of the processes that are about to get a signal, and in turn the outputs
+    /// of their readers.
     pub(super) fn hold_outputs_of(
         &mut self,
         deliveries: &[(Pid, SignalNumber)],
@@ -69,7 +75,7 @@ impl HeldPipes {
         let mut writers: Vec<_> =
             deliveries.iter().filter(is_affected).map(|(pid, _)| *pid).collect();
         while let Some(writer) = writers.pop() {
-            for pipe in &graph.processes[&writer].outputs {
+            for pipe in &graph.processes[&writer].given_outputs {
                 let is_log = graph.logs.contains(pipe.as_path());
                 if is_log || self.pipes.contains_key(pipe) || self.pipes.len() == HELD_MAX {
                     continue;
@@ -112,7 +118,9 @@ impl HeldPipes {
                 continue;
             }
             let topmost = readers.iter().filter(|pid| !is_below(**pid, readers));
-            if kill_at.is_some_and(|at| now >= at) {
+            let is_deaf = |pid| graph.processes[pid].ignores.contains(Signal::SIGTERM.into());
+            let may_kill = self.kills_readers || topmost.clone().all(is_deaf);
+            if may_kill && kill_at.is_some_and(|at| now >= at) {
                 deliveries.extend(readers.iter().map(|pid| (*pid, Signal::SIGKILL.into())));
                 *kill_at = None;
             } else if topmost.clone().any(|pid| !had_term(*pid)) {

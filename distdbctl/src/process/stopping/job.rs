@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use crate::process::boottime::BootClockInstant;
-use crate::process::stopping::graph::{Input, Process, Role};
+use crate::process::stopping::graph::{Process, Role, StdinState};
 
 /// bash can exit before its child has made the pipe of `>(...)` its stdin. So a job with leftovers
 /// ends only after two looks, this far apart, at which none was runnable.
@@ -23,40 +23,42 @@ pub(super) struct JobEnd {
     /// The first of the latest looks that found no reader.
     looking_since: Option<BootClockInstant>,
     /// The first of the latest looks that found no reader, and no runnable process.
-    calm_since: Option<BootClockInstant>,
+    idle_since: Option<BootClockInstant>,
 }
 
 impl JobEnd {
-    /// Takes a look at the `leftovers` in the command's session. Returns whether the job has ended.
-    pub(super) fn look(&mut self, now: BootClockInstant, leftovers: &[&Process]) -> bool {
-        let is_reader = |process: &&&Process| match process.input {
+    /// Takes one look at the `leftovers` in the command's session, and returns whether that ends
+    /// the job.
+    pub(super) fn has_ended(&mut self, now: BootClockInstant, leftovers: &[&Process]) -> bool {
+        let is_reader = |process: &&&Process| match process.stdin {
             // A reader with a parent is that parent's work, such as a command in a background loop.
-            Input::PipeWithoutWriter => process.parent.is_none(),
+            StdinState::PipeWithoutWriter => process.parent.is_none(),
             // A program may close its stdin before it has written its result.
-            Input::Other => process.role != Role::Shell && self.readers.contains(&process.pid),
-            Input::Inherited | Input::PipeWithWriter => false,
+            StdinState::Other => process.role != Role::Shell && self.readers.contains(&process.pid),
+            StdinState::Inherited | StdinState::PipeWithWriter => false,
         };
         self.readers = leftovers.iter().filter(is_reader).map(|process| process.pid).collect();
         let has_readers = !self.readers.is_empty();
         if has_readers || leftovers.iter().any(|process| process.is_runnable) {
-            self.calm_since = None;
+            self.idle_since = None;
         } else {
-            self.calm_since.get_or_insert(now);
+            self.idle_since.get_or_insert(now);
         }
         if has_readers {
             self.looking_since = None;
             return false;
         }
         now >= *self.looking_since.get_or_insert(now) + LOOKING_MAX
-            || self.calm_since.is_some_and(|since| now >= since + LOOK_PAUSE)
+            || self.idle_since.is_some_and(|since| now >= since + LOOK_PAUSE)
     }
 }
 
-/// Returns the sessions of the daemons that a job has started. `own_sessions` are the command's.
+/// Returns the sessions of the daemons that a job has started, and then the job's other sessions.
+/// `own_sessions` are known to be the job's.
 ///
 /// A process in another session is no daemon if a program such as `su` or `sudo` waits for it. Its
 /// whole session then belongs to the job.
-pub(super) fn daemon_sessions(run: &[Process], own_sessions: [Pid; 2]) -> BTreeSet<Pid> {
+pub(super) fn sort_sessions(run: &[Process], own_sessions: &BTreeSet<Pid>) -> [BTreeSet<Pid>; 2] {
     let mut job = BTreeMap::<Pid, &Process>::new();
     let mut sessions = BTreeSet::new();
     for process in run {
@@ -78,8 +80,7 @@ pub(super) fn daemon_sessions(run: &[Process], own_sessions: [Pid; 2]) -> BTreeS
             job.insert(process.pid, process);
         }
     }
-    for session in job.values().filter_map(|process| process.session).chain(own_sessions) {
-        sessions.remove(&session);
-    }
-    sessions
+    let mut of_job = own_sessions.clone();
+    of_job.extend(job.values().filter_map(|process| process.session));
+    [&sessions - &of_job, of_job]
 }

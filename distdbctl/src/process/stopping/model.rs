@@ -159,7 +159,7 @@ impl ModelRun {
             self.run_trap(time);
             if !self.runs(0, time) {
                 self.policy.on_command_ended(now);
-                self.policy.on_command_end_seen();
+                self.policy.on_command_end_seen(now, false);
             }
             let facts = self.policy.needed_facts(now);
             self.spare_daemons(time);
@@ -190,7 +190,10 @@ impl ModelRun {
 
     fn spare_daemons(&mut self, time: Duration) {
         let run = self.list(time, NeededFacts::ShellsAndPipes);
-        let sessions = self.policy.choose_daemons(|| run);
+        if !self.policy.may_find_daemons(&run) {
+            return;
+        }
+        let sessions = self.policy.choose_daemons(&run);
         for index in Vec::from_iter(self.running(time)) {
             let is_below_daemon = self.live_parent(index, time).is_none()
                 && self.processes[index]
@@ -206,14 +209,14 @@ impl ModelRun {
             let ModelProcess { is_shell, writer, .. } = self.processes[index];
             let mut process = Process::new(pid(index), self.live_parent(index, time).map(pid));
             process.session = Some(if self.is_daemon(index, time) { pid(index) } else { SESSION });
-            if facts == NeededFacts::Inputs && self.has_unread_input(index, time) {
-                process.input = Input::PipeWithoutWriter;
+            if facts == NeededFacts::StdinStates && self.has_unread_input(index, time) {
+                process.stdin = StdinState::PipeWithoutWriter;
             } else if facts == NeededFacts::ShellsAndPipes {
                 process.role = if is_shell { Role::Shell } else { Role::Other };
-                process.reads = writer.map(|_| pipe_of(index));
-                process.inputs.extend(process.reads.clone());
-                process.writes = self.readers_of(index, time).map(pipe_of).collect();
-                process.outputs = process.writes.clone();
+                process.stdin_pipe = writer.map(|_| pipe_of(index));
+                process.given_inputs.extend(process.stdin_pipe.clone());
+                process.write_ends = self.readers_of(index, time).map(pipe_of).collect();
+                process.given_outputs = process.write_ends.clone();
                 process.stderr = self.logger_of(index, time).map(pipe_of);
             }
             process

@@ -1,6 +1,8 @@
 //! Chooses the processes that get a stop's signal, and when: rules 1 to 4 of [`super`].
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,16 +32,20 @@ pub(super) struct Recipients {
     command: Pid,
     /// Whether a stop looks for a trap behind any program, and not only behind a relay.
     passes_launchers: bool,
+    /// [`RELAY_TIME`], or less if KILL is near.
+    relay_time: Duration,
     had_term: BTreeSet<Pid>,
     /// The readers of pipes whose signal is held back.
     spared: BTreeMap<Pid, SignalNumber>,
     /// The pipe for which each reader was spared. A shell may redirect its stdin while it finishes.
     spared_for: BTreeMap<Pid, PathBuf>,
-    /// The processes below a relay or a launcher, each with its signal and the time when that is due.
+    /// The processes below a relay or a launcher, each with its signal and the time when that is
+    /// due.
     delayed: BTreeMap<Pid, (SignalNumber, BootClockInstant)>,
-    /// The delayed shells behind a launcher. Their children are delayed, too, and any newer child may
-    /// be the trap's.
-    behind_launchers: BTreeSet<Pid>,
+    /// The shells and relays behind a launcher, each with its signal and the time when that is due.
+    /// They are paused until then, so that the signal merges with one that the launcher has
+    /// forwarded: a second signal would end a shell in the middle of its trap.
+    paused: BTreeMap<Pid, (SignalNumber, BootClockInstant)>,
     /// The shells that have had the signal while they were reading a pipe other than their stdin.
     blocked_shells: BTreeSet<Pid>,
     /// Each pipe that was seen with a writer, and since when it has had none.
@@ -52,15 +58,22 @@ impl Recipients {
         Self {
             command,
             passes_launchers,
+            relay_time: RELAY_TIME,
             had_term: BTreeSet::new(),
             spared: BTreeMap::new(),
             spared_for: BTreeMap::new(),
             delayed: BTreeMap::new(),
-            behind_launchers: BTreeSet::new(),
+            paused: BTreeMap::new(),
             blocked_shells: BTreeSet::new(),
             unwritten_since: BTreeMap::new(),
             held: HeldPipes::new(),
         }
+    }
+
+    /// Prepares for a KILL of the whole run after `time`, most of which a trap should get.
+    pub(super) fn shorten_waits(&mut self, time: Duration) {
+        self.relay_time = self.relay_time.min(time / 3);
+        self.held.shorten_drain_time(time);
     }
 
     /// Whether the signal of a pipe's reader is being held back.
@@ -70,11 +83,12 @@ impl Recipients {
 
     /// Whether [`Self::due`] may return a signal even while the command runs.
     pub(super) fn has_pending(&self) -> bool {
-        self.spares_any() || !self.delayed.is_empty() || !self.blocked_shells.is_empty()
+        let has_delayed = !self.delayed.is_empty() || !self.paused.is_empty();
+        self.spares_any() || has_delayed || !self.blocked_shells.is_empty()
     }
 
     /// Returns the recipients of a signal that asks the command to stop (rule 1). The command is
-    /// always the first.
+    /// the first to get it.
     pub(super) fn of_stop_signal(
         &mut self,
         now: BootClockInstant,
@@ -90,7 +104,6 @@ impl Recipients {
         let earlier = std::mem::take(&mut self.had_term);
         let deliveries = self.descend(now, vec![(self.command, signal)], &mut graph, None);
         self.had_term.extend(earlier);
-        self.held.hold_outputs_of(&deliveries, &mut graph);
         deliveries
     }
 
@@ -112,6 +125,16 @@ impl Recipients {
             .into_iter()
             .partition(|(_, signal)| *signal == Signal::SIGTERM);
         roots.extend(readers);
+        let mut resumed = Vec::new();
+        for (paused, (signal, _)) in self.paused.extract_if(.., |_, (_, at)| *at <= now) {
+            // A launcher that has resumed the process has also signalled it.
+            let process = graph.processes.get(&paused);
+            if process.is_some_and(|process| process.is_paused || process.is_runnable) {
+                roots.insert(paused, signal);
+            }
+            // A launcher such as script(1) pauses itself when its child is paused.
+            resumed.extend(successors(process.map(|_| paused), |pid| graph.parent_of(*pid)));
+        }
         roots.retain(|pid, _| graph.processes.contains_key(pid));
         self.blocked_shells.retain(|pid| !graph.awaited_by(*pid).is_empty());
         let mut orphans: BTreeSet<_> = run
@@ -131,8 +154,9 @@ impl Recipients {
         let roots =
             run.iter().rev().filter_map(|process| roots.remove_entry(&process.pid)).collect();
         let mut deliveries = self.descend(now, roots, &mut graph, command_ended_at);
+        self.held.hold_outputs_of(&kills, &mut graph);
         deliveries.extend(kills);
-        self.held.hold_outputs_of(&deliveries, &mut graph);
+        deliveries.extend(resumed.into_iter().map(|pid| (pid, Signal::SIGCONT.into())));
         deliveries
     }
 
@@ -156,10 +180,10 @@ impl Recipients {
         command_ended_at: Option<BootClockInstant>,
     ) -> Deliveries {
         let mut deliveries = Vec::new();
+        let mut pauses = Vec::new();
+        let mut visited = BTreeSet::new();
         while let Some((pid, signal)) = pending.pop() {
-            let is_due_as_orphan = command_ended_at.is_some() && graph.parent_of(pid).is_none();
-            let is_behind_launcher = self.behind_launchers.remove(&pid) && !is_due_as_orphan;
-            if self.had_term.contains(&pid) {
+            if self.had_term.contains(&pid) || !visited.insert(pid) {
                 continue;
             }
             if pid != self.command && self.is_reading(now, pid, graph, command_ended_at) {
@@ -175,46 +199,73 @@ impl Recipients {
             }
             deliveries.push((pid, signal));
             let children = match graph.role_of(pid) {
-                Role::Shell if is_behind_launcher => continue,
                 Role::Shell => self.children_of_shell(pid, graph),
                 // A relay expects other signals to come from a terminal, which sends them to all.
                 Role::Relay if signal != Signal::SIGTERM => graph.children_of(pid),
-                Role::Relay | Role::Wrapper | Role::Other => {
-                    self.delay_below(now + RELAY_TIME, pid, signal, graph);
+                Role::Relay | Role::GroupRelay | Role::Wrapper | Role::Other => {
+                    pauses.extend(self.delay_below(now + self.relay_time, pid, signal, graph));
                     continue;
                 }
             };
             pending.extend(children.iter().map(|child| (*child, signal)));
         }
-        deliveries
+        self.held.hold_outputs_of(&deliveries, graph);
+        pauses.into_iter().map(|pid| (pid, Signal::SIGSTOP.into())).chain(deliveries).collect()
     }
 
     /// Schedules the signal for the children of each shell to which `top` forwards it. A launcher
-    /// may or may not forward it, so the shell behind a launcher is scheduled, too.
+    /// may or may not forward it, so what is behind a launcher is scheduled, too. Returns the
+    /// processes that must be paused before `top` gets the signal.
     fn delay_below(
         &mut self,
         at: BootClockInstant,
         top: Pid,
         signal: SignalNumber,
-        graph: &ProcessGraph<'_>,
-    ) {
+        graph: &mut ProcessGraph<'_>,
+    ) -> Vec<Pid> {
+        let mut pauses = Vec::new();
+        let mut reached = BTreeSet::new();
         let mut pending = vec![top];
         while let Some(pid) = pending.pop() {
             match graph.role_of(pid) {
                 Role::Shell => {
-                    let children = self.children_of_shell(pid, graph);
-                    self.delayed.extend(children.iter().map(|child| (*child, (signal, at))));
+                    let children = self.children_of_shell(pid, graph).iter();
+                    let unreached = children.filter(|child| !reached.contains(*child));
+                    self.delayed.extend(unreached.map(|child| (*child, (signal, at))));
                 }
                 Role::Relay => pending.extend(graph.children_of(pid)),
+                Role::GroupRelay => {
+                    let members = graph.group_of(pid);
+                    let forwarded = Vec::from_iter(members.iter().map(|member| (*member, signal)));
+                    self.held.hold_outputs_of(&forwarded, graph);
+                    self.had_term.extend(members.iter().filter(|_| signal == Signal::SIGTERM));
+                    reached.extend(members);
+                    // A trap may also wait for a child in another group, such as a second timeout.
+                    let is_shell = |next: &Pid| graph.role_of(*next) == Role::Shell;
+                    let shell = graph.way_to_trap(pid, signal).filter(is_shell);
+                    pending.extend(shell.filter(|_| self.passes_launchers));
+                }
                 Role::Other if self.passes_launchers => {
-                    let Some(shell) = graph.trap_below(pid, signal) else { continue };
-                    self.delayed.insert(shell, (signal, at));
-                    self.behind_launchers.insert(shell);
-                    pending.push(shell);
+                    let Some(next) = graph.way_to_trap(pid, signal) else { continue };
+                    let role = graph.role_of(next);
+                    if role == Role::GroupRelay {
+                        // It forwards a signal only once, so it needs no pause.
+                        self.delayed.insert(next, (signal, at));
+                    } else if graph.has_own_group(next, self.command) {
+                        // A launcher creates a process group in order to signal it. And if that
+                        // group lost its parent, the kernel would send SIGHUP to a paused member.
+                        continue;
+                    } else if let Entry::Vacant(entry) = self.paused.entry(next) {
+                        entry.insert((signal, at));
+                        pauses.push(next);
+                    }
+                    // A paused relay forwards nothing yet, so its shell's children must wait.
+                    pending.extend((role != Role::Relay).then_some(next));
                 }
                 Role::Wrapper | Role::Other => {}
             }
         }
+        pauses
     }
 
     /// Returns the children of a shell that gets the signal, and notes whether it waits for a pipe.

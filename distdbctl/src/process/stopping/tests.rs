@@ -61,7 +61,7 @@ fn leftovers_are_left_alone_until_the_command_is_known_to_have_ended_by_itself()
     policy.on_command_ended(now);
     assert!(matches!(policy.next_step(now, &run), StopStep::Wait(_)));
     policy.on_user_stop(now, ctrl_c());
-    policy.on_command_end_seen();
+    policy.on_command_end_seen(now, false);
     assert_eq!(
         policy.next_step(now, &run),
         StopStep::SignalDescendants(vec![(pid(1), Signal::SIGTERM.into())])
@@ -74,7 +74,7 @@ fn a_busy_leftover_delays_the_end_of_a_job_for_a_limited_time() {
     let run = [Process { is_runnable: true, ..Process::new(pid(1), None) }];
     let mut policy = policy(CommandKind::Job, None);
     policy.on_command_ended(now);
-    policy.on_command_end_seen();
+    policy.on_command_end_seen(now, false);
     for now in [now, now + LOOK_PAUSE * 9] {
         assert_eq!(policy.next_step(now, &run), StopStep::Wait(now + LOOK_PAUSE));
     }

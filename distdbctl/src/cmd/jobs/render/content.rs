@@ -107,8 +107,8 @@ impl<'a> RenderContent<'a> {
         has_changed
     }
 
-    /// Like [`Self::has_change`], but whether a change since the last rendering yields valid content
-    /// other than `text`.
+    /// Like [`Self::has_change`], but whether a change since the last rendering yields valid
+    /// content other than `text`.
     pub(super) fn has_changed_from(&mut self, text: &[u8], output: &CliOutputStreams) -> bool {
         if !self.take_change(output) {
             return false;

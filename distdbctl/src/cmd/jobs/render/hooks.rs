@@ -82,14 +82,14 @@ impl<'a> RenderHooks<'a> {
         Ok(())
     }
 
-    /// Waits for the running reload, and returns its result. Returns `None` if there is no reload, or
-    /// if it goes on while newer content is waiting.
+    /// Waits for the running reload, and returns its result. Returns `None` if there is no reload,
+    /// or if it goes on while newer content is waiting.
     pub(super) fn await_reload(
         &mut self,
         is_newer_waiting: NewerContentProbe<'_>,
     ) -> Option<CliExitCode> {
         let reload = self.reload.as_mut()?;
-        reload.command.catch_up_on_stop();
+        reload.command.forward_missed_stop();
         let exit = reload.wait(is_newer_waiting)?;
         self.reload = None;
         // A forwarded SIGHUP asks for no stop, so it leaves the exit code to the command.
@@ -124,7 +124,8 @@ struct RunningHook {
 }
 
 impl RunningHook {
-    /// Returns the hook's exit code once it has ended or timed out, or `None` once it `is_outdated`.
+    /// Returns the hook's exit code once it has ended or timed out, or `None` once it
+    /// `is_outdated`.
     fn wait(&mut self, is_outdated: NewerContentProbe<'_>) -> Option<CliExitCode> {
         let timeout_at = self.timeout.map(|timeout| self.began_at + timeout);
         loop {

@@ -97,7 +97,8 @@ impl<'a> RenderOutputFile<'a> {
     }
 
     /// Writes the rendered `text` to the output, unless that is up to date or the user's `--check`
-    /// command rejects the text. Returns the exit code of that command, or success if it did not run.
+    /// command rejects the text. Returns the exit code of that command, or success if it did not
+    /// run.
     pub(super) fn update(
         &mut self,
         text: &[u8],
@@ -178,6 +179,10 @@ impl<'a> RenderOutputFile<'a> {
             };
             if !self.is_reload_due || hooks.runner.signals.ending().is_some() {
                 break exit;
+            }
+            // The reload may have moved the newer file away.
+            if let (true, Some(text)) = (self.is_missing(), &self.written) {
+                self.prepare(text)?.finish()?;
             }
         };
         self.is_reload_due = exit != CliExitCode::DONE || hooks.runner.signals.ending().is_some();
