@@ -264,7 +264,8 @@ END
     touch go
     eventually eval '[ "$(sort finished | xargs)" = "1 registered" ]'
     eventually test -s pid-2
-    stop_wrapper
+    kill "$wrapper"
+    eventually is_dead "$wrapper"
 }
 
 @test "a revoked lease lets the trap run, also behind a pipeline" {
