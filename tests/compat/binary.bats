@@ -3,6 +3,7 @@
 
 load ../bats/common
 load gateway
+load versions
 
 mode=raft
 released=$DISTDB_RELEASED_BIN
@@ -28,7 +29,10 @@ put_binary() {
             [ "$($program get --binary 'b\x00')" = 2 ]
             [[ $($program lease show 7 --binary) == *'a\x00\xff'* && -z $($program list) ]]
             $program backup "$program-$1.backup"
-            [[ $1 = finalized || $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
+            # The release can't read the backups of a later cluster version.
+            if [ "$1" != finalized ] || ! is_release_older; then
+                [[ $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
+            fi
             [[ $(ctl backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
         done
         for url in "${urls[@]}"; do
@@ -38,6 +42,7 @@ put_binary() {
     }
     bin=$released start_single
     ctl lease grant 1h --id 7
+    version=$(of node1 status raft.cluster_version)
     start_gateway node1
     urls=("$url")
     bin=$released start_gateway node1

@@ -41,9 +41,14 @@ serves_version() {
     no_key_is_lost causal
     no_key_is_lost broadcast
     eventually have_one_state node1 node2 node3
-    # A backup is the way back.
     ctl --node node1 backup after.backup
-    bin=$released refused --node back --listen 127.0.0.1:0 --data-dir data-back --restore after.backup
+    if is_release_older; then
+        bin=$released refused --node back --listen 127.0.0.1:0 --data-dir data-back --restore after.backup
+    else
+        bin=$released start_node after --restore after.backup
+        eventually holds after count "$(ctl --node node1 get count)"
+    fi
+    # A backup is the way back.
     bin=$released start_node back --restore before.backup
     eventually holds back saved before
     release_returns_only_at_its_version
@@ -55,7 +60,7 @@ crowd_goes_on() {
     wait_for node1 key bench/000001
 }
 
-# After finalizing, the puts that are checked share their log entries with those of the crowd.
+# The puts that are checked share their log entries with those of the crowd.
 @test "three nodes roll forward and finalize under 1,000 writers, and lose no write" {
     FLAGS=()
     bin=$released start_cluster 3

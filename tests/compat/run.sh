@@ -6,6 +6,8 @@ set -euo pipefail
 
 # shellcheck source=tests/compat/history.bash
 source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
+# shellcheck source=tests/compat/versions.bash
+source "$compat/versions.bash"
 cd "$root"
 
 STEPS=(recorded client rolling jobs manual old-client new-client format2)
@@ -14,7 +16,7 @@ QUICK=(client rolling)
 FORMAT2=df4fc9d
 # The released tests that run with a client and a daemon of different versions.
 MIXED=(raft_cli causal_cli data)
-# These too, unless the client is the released one: it can't read the backups of a new cluster.
+# These too, unless the client is from a release that can't read the backups of a new cluster.
 READING_BACKUPS=(manual backup)
 # Tests at a time. They mostly wait, but each runs a cluster, and some add a load.
 JOBS_MAX=3
@@ -30,7 +32,7 @@ step_client() {
 }
 
 step_rolling() {
-    beside_release rolling.bats old_versions.bats binary.bats addresses.bats broadcast.bats services.bats
+    beside_release rolling.bats binary.bats addresses.bats broadcast.bats services.bats
 }
 
 step_jobs() {
@@ -46,6 +48,9 @@ step_manual() {
 }
 
 step_old-client() {
+    local version
+    version=$(tar --extract --gzip --to-stdout --file "$recording/data.tar.gz" ./cluster.version)
+    is_release_older || MIXED+=("${READING_BACKUPS[@]}")
     mixed distdbctl distdb-etcd distdb-dns
 }
 

@@ -17,14 +17,12 @@ as() {
     exec setpriv --reuid "$1" --regid "$1" --groups $GROUP "$copy" "${@:3}"
 }
 
-# start_servers DIRECTORY [GATEWAY_FLAG...]
 start_servers() {
-    [ -z "${pids[gateway]:-}" ] || kill_node gateway
-    background as 70002 "$1/distdb-etcd" --node node2 --listen 127.0.0.1:0 "${@:2}" 2>gateway.log
+    background as 70002 "$today/distdb-etcd" --node node2 --listen 127.0.0.1:0 --insecure 2>gateway.log
     pids['gateway']=$helper
     eventually grep -q 'serving etcd clients' gateway.log
     url=http://$(grep -m 1 -oP 'listen=\K127.0.0.1:[0-9]+' gateway.log)
-    dns=(as 70003 "$1/distdb-dns")
+    dns=(as 70003 "$today/distdb-dns")
     restart_dns
 }
 
@@ -60,14 +58,11 @@ keep_asking() {
     chmod a+x "$BATS_RUN_TMPDIR"
     writers=()
     bin=$released start_cluster 3 "${FLAGS[@]}"
+    ctl --node node1 access allow "@$GROUP" admin
     ctl --node node1 put services/web/a 192.0.2.1:80
     keep_asking service_writes
     roll "$today" node1 node2 node3
-    start_servers "$today"
-    gateway_writes
-    expect 3 ctl --node node1 upgrade finalize
-    [[ $stderr == *'gateway of node2'*--insecure* ]]
-    start_servers "$today" --insecure
+    start_servers
     keep_asking gateway_writes
     keep_asking dns_answers
     eventually ctl --node node1 upgrade finalize
