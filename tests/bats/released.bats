@@ -9,6 +9,7 @@ load ../compat/interface
 load ../compat/rollouts
 load ../compat/state_hashes
 load ../compat/version_5
+load ../compat/version_6
 load ../compat/versions
 
 mode=raft
@@ -127,6 +128,7 @@ agents_connect() {
         start_agent "$agent" --join "$(address node1)"
         holds "$agent" $it/raft/one 1
         expect 77 ctl --node "$agent" get $it/long
+        [ "$version" -lt 6 ] || reads_only_its_folder "$agent" $it
         kill_node "$agent"
         mv "$dir/data-$agent" .
     done
@@ -146,9 +148,16 @@ has_version_5_data() {
     shared_rollout_goes_on node2 new
 }
 
+has_version_6_data() {
+    has_voter_settings node2 7 a
+    pushes_stay_unique node2
+    agent_refuses_member_token
+}
+
 open_data_directories() {
     # For former_agent_returns.
     local -x DISTDB_REPLACE_AFTER=${slowness}s DISTDB_ENABLE_FAULTS=true
+    [ "$version" -lt 6 ] || members_refuse_new_settings
     reopen node1
     # Until node2 runs, its zone can only come from the data.
     [ "$version" -lt 3 ] || eventually has_zone node1 node2 "$(<node2.zone)"
@@ -161,6 +170,7 @@ open_data_directories() {
     [ "$version" -lt 3 ] || has_version_3_data
     [ "$version" -lt 4 ] || has_version_4_data
     [ "$version" -lt 5 ] || has_version_5_data
+    [ "$version" -lt 6 ] || has_version_6_data
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
@@ -172,7 +182,7 @@ open_data_directories() {
 has_been_raised() {
     local node
     for node in node1 node2; do
-        [ "$(of $node status raft.cluster_version)" = "$OLDEST_SERVED" ]
+        [ "$(of $node status raft.cluster_version)" = "$(served_version)" ]
         ctl --node $node txn 'if number(none) < 1 then'
     done
     seq -f KEY%g=4 513 | ctl --node node2 apply - --from env --prefix many/ >/dev/null
@@ -184,6 +194,26 @@ has_been_raised() {
 
 @test "the released data directories open with the same content, and take writes" {
     for_each_release open_data_directories
+}
+
+open_raised_cluster() {
+    local node
+    # Earlier releases have no such recording.
+    [ "$version" -ge 6 ] || return 0
+    cd raised || return
+    reopen node1
+    reopen node2 --join "$(address node1)"
+    restore newest follow
+    for node in node1 node2; do
+        wait_for $node members=2
+        [ "$(of $node status raft.cluster_version)" = "$(served_version)" ]
+    done
+    for node in node1 node2 newest; do answers_as_recorded $node rules; done
+    eventually have_one_state node1 node2
+}
+
+@test "a cluster that a release has raised from version 5 keeps its granted and its older rules" {
+    for_each_release open_raised_cluster
 }
 
 has_recorded_hashes() {
@@ -223,7 +253,7 @@ open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
     if is_release_older; then
-        [[ $(of lone status reason) == *"at version $OLDEST_SERVED until distdbctl upgrade finalize" ]]
+        [[ $(of lone status reason) == *"at version $(served_version) until distdbctl upgrade finalize" ]]
     fi
     [ "$(ctl --node lone upgrade finalize)" = "$(finalized_message)" ]
     kill_node lone
@@ -267,6 +297,8 @@ restore_one_off() {
     [ "$version" -lt 3 ] || keeps_leases_unlogged whole
     [ "$version" -lt 4 ] || rollouts_go_on whole new
     [ "$version" -lt 5 ] || shared_rollout_goes_on whole new
+    [ "$version" -lt 6 ] || has_voter_settings whole 7 a
+    [ "$version" -lt 6 ] || pushes_stay_unique whole
     works_off_the_queue whole
     # It is a new cluster.
     [ "$(of whole status raft.cluster_version)" = "$NEWEST" ]
@@ -283,6 +315,11 @@ restore_followed() {
     [ "$version" -lt 5 ] || awaits_agents newest
     restore earlier follow --at "$(<earlier.revision)"
     answers_as_recorded earlier earlier
+    if [ "$version" -ge 6 ]; then
+        has_voter_settings newest 7 a
+        has_voter_settings earlier 5 b
+        pushes_stay_unique newest
+    fi
     [ "$version" -ge 5 ] || return 0
     ctl backup verify skewed-follow
     restore skewed skewed-follow
@@ -318,6 +355,7 @@ open_restored_directories() {
     wait_for restored synced
     # Until the observers run, their settings can only come from the data.
     has_both_observers
+    [ "$version" -lt 6 ] || eventually has_quota_of_observers restored
     for node in old-observer new-observer; do
         reopen $node --join "$(address restored)" --observer --forget-after never --seat-after 1h
     done
@@ -325,7 +363,7 @@ open_restored_directories() {
         wait_for $node members=3
         answers_as_recorded $node restored restored-members
     done
-    [ "$(of restored status raft.cluster_version)" = "$OLDEST_SERVED" ]
+    [ "$(of restored status raft.cluster_version)" = "$(served_version)" ]
     if [ "$version" -ge 5 ]; then
         awaits_agents restored
         awaited_agent_enrols restored old

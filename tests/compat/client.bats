@@ -36,6 +36,19 @@ prepare() {
     grep '^web1 leads with token [0-9]' printed
 }
 
+@test "web_service migrates, registers, leads and follows its flags, until it is told to stop" {
+    background "$examples/web_service" a 192.0.2.1:80 >printed
+    eventually grep -Fx leading printed
+    [ "$(ctl get schema)" = 2 ]
+    [ "$(ctl get services/web/a)" = 192.0.2.1:80 ]
+    [ "$(ctl leader primary)" = a ]
+    ctl put flags/greeting hi
+    eventually grep -Fx 'greeting: hi' printed
+    ctl put flags/stop yes
+    wait "$helper"
+    lacks node1 services/web/a
+}
+
 @test "throughput writes with both clients" {
     for driver in tokio blocking; do
         [ "$("$examples/throughput" $driver "$slowness")" -gt 0 ]

@@ -4,11 +4,14 @@
 
 load ../bats/common
 load ../bats/agents
+load ../bats/version_5
 load client_files
+load etcd_users
 load interface
 load rollouts
 load state_hashes
 load version_5
+load version_6
 
 mode=raft
 # The command lines take thousands of probes.
@@ -82,6 +85,7 @@ END
     fill_version_3 "$it"
     fill_version_4 "$it"
     fill_version_5 "$it"
+    fill_version_6 "$it"
     fill_queue "$it"
     fill_client_files "$it"
 }
@@ -139,40 +143,6 @@ large_transaction() {
         "then": [range(513) | {op: "incr", key: "\($it)/large/\(. % 100)"}]}'
 }
 
-# It has the form of a bcrypt hash. The daemon only compares it.
-HASH='$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy'
-
-# Makes the changes of etcd's users and roles that are on stdin.
-change_etcd_auth() {
-    jq -c '{op: "etcd_auth_change", change: .}' | ctl batch
-}
-
-enable_etcd_auth() {
-    change_etcd_auth <<END
-{"add_user":{"user":"root","hash":"$HASH"}}
-{"add_role":{"role":"root"}}
-{"grant_role":{"user":"root","role":"root"}}
-{"enable":{"secret":"$(head -c 32 /dev/urandom | base64)"}}
-END
-}
-
-fill_etcd_users() {
-    local it=$1
-    change_etcd_auth <<END
-{"add_role":{"role":"$it"}}
-{"grant_permission":{"role":"$it","permission":{"access":"read_write",
-    "key":"$(printf %s "$it/" | base64)","range_end":"$(printf %s "${it}0" | base64)"}}}
-{"grant_permission":{"role":"$it","permission":{"access":"read","key":"AP8=","range_end":""}}}
-{"add_user":{"user":"$it","hash":"$HASH"}}
-{"grant_role":{"user":"$it","role":"$it"}}
-{"add_user":{"user":"$it-no-password"}}
-{"add_user":{"user":"$it-gone"}}
-{"delete_user":{"user":"$it-gone"}}
-END
-    jq -cn --arg it "$it" '{op: "transact", etcd_user: $it,
-        "then": [{op: "put", key: "\($it)/raft/by-etcd-user", value: "v"}]}' | ctl batch
-}
-
 # Leaves an agent that runs, one that is revoked, and an open invitation.
 fill_agents() {
     local it=$1 token
@@ -228,6 +198,7 @@ questions() {
     done
     version_3_questions "$@"
     version_4_questions "$@"
+    version_6_questions "$@"
     of "$DISTDB_NODE" lease_list 'leases[] | {op: "lease_show", lease} | tojson'
 }
 
@@ -287,6 +258,11 @@ is_followed() {
     [ "$(hash_of "$1")" = "$(hash_of "$2")" ]
 }
 
+# has_backed_up CONTINUOUS REVISION
+has_backed_up() {
+    [ "$(ctl backup verify "$1" -o json | jq .revision)" -ge "$2" ]
+}
+
 hash_of() {
     ctl backup verify "$1" -o json | jq .hash
 }
@@ -314,6 +290,7 @@ record_restored_cluster() {
     fill_restored new
     restored_questions old new | record_answers restored
     echo '{"op":"members"}' | record_answers restored-members
+    has_quota_of_observers restored
     ctl backup data/restored.backup
     eventually is_followed data/restored-follow data/restored.backup
     kill -KILL "$follower"
@@ -322,7 +299,8 @@ record_restored_cluster() {
 fill_restored() {
     local it=$1 lease
     # It joins first, because that causes a snapshot. Its invitation would allow a vote.
-    start_node "$it-observer" --join "$(invite restored)" --observer --forget-after never --seat-after 1h
+    start_node "$it-observer" --join "$(invite restored)" --observer --forget-after never --seat-after 1h \
+        --quota "$OBSERVER_QUOTA_BYTES"
     eventually has_role restored "$it-observer" observer
     wait_for "$it-observer" synced
     lease=$(ctl lease grant $TTL)
@@ -353,6 +331,7 @@ restored_questions() {
     ctl --node node1 call member_urls '{"urls":["http://127.77.0.1:2379"]}'
     enable_etcd_auth
     ctl call leader_zone '{"zone":"b"}'
+    ctl member seats 5
     fill_prefix old
     applied=$(of node1 status applied_index)
     for node in node1 node2; do eventually has_snapshots $node "$applied"; done
@@ -368,8 +347,11 @@ restored_questions() {
     eventually ctl backup verify data/follow
     ctl put old/raft/name carol -v >data/earlier.revision
     printf '{"op":"list","prefix":"%s/raft/"}\n' old new | record_answers earlier
+    # The voters' settings change only in a later section of the backup.
+    eventually has_backed_up data/follow "$(<data/earlier.revision)"
     ctl --node node2 call member_urls '{"urls":["https://127.77.0.2:2379","https://node2.test:2379"]}'
     ctl call leader_zone '{"zone":"a"}'
+    ctl member seats 7
     fill_prefix new
     drop_unseen cache/dropped "$follower"
     questions old new | record_answers durable
@@ -387,6 +369,7 @@ restored_questions() {
         kill_node "$name"
         mv "data-$name" data
     done
+    record_raised_cluster
     tar --create --sort=name --owner=0 --group=0 --numeric-owner --directory data . |
         gzip -9n >"$RECORD_TO/data.tar.gz"
 }

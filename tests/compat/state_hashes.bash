@@ -3,17 +3,23 @@
 # It needs common.bash, and a test's directory.
 # shellcheck shell=bash disable=SC2154
 
-# Prints a line for each member with a directory in the current one: its name, the last entry that
+# Prints a line for each member with a directory below the current one: its name, the last entry that
 # it applies when it is started alone, and the hash of its state. Without a leader, these never change.
 # The member `restored` is its cluster's only voter, and would append entries: its observers stand in.
 state_hashes() {
-    local node reply
+    hashes_in .
+    hashes_in raised
+}
+
+# hashes_in DIRECTORY
+hashes_in() {
+    local node reply prefix=${1#.}
     for node in node1 node2 old-observer new-observer; do
-        [ -d "data-$node" ] || continue
-        data_dir=$PWD/data-$node start_node $node --moved
+        [ -d "$1/data-$node" ] || continue
+        data_dir=$PWD/$1/data-$node start_node $node --moved
         eventually has_replayed $node
         reply=$(ctl --node $node call status)
-        echo "$node $(scalar applied_index <<<"$reply") $(scalar state_hash <<<"$reply")"
+        echo "${prefix:+$prefix/}$node $(scalar applied_index <<<"$reply") $(scalar state_hash <<<"$reply")"
         kill_node $node
     done
 }

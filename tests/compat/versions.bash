@@ -17,6 +17,11 @@ read_released_version() {
     [ "$version" -le $NEWEST ]
 }
 
+# The version of a cluster of the release that runs this tree, until it is finalized.
+served_version() {
+    echo $((version > OLDEST_SERVED ? version : OLDEST_SERVED))
+}
+
 # Whether a cluster of the release is below this tree's version, even once it has been raised.
 is_release_older() {
     [ "$version" -lt $NEWEST ] && [ $OLDEST_SERVED -lt $NEWEST ]
