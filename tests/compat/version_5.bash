@@ -121,12 +121,19 @@ has_no_tombstones() {
     [ "$(of "$DISTDB_NODE" status tombstones)" = 0 ]
 }
 
+# A fault of the clock takes effect when the daemon next reads the clock.
+is_clock_ahead() {
+    ctl backup skewed.backup &&
+        [[ $(ctl backup verify skewed.backup -o json | jq -r .time) > $(date -ud '30 minutes' +%FT%T) ]]
+}
+
 # Leaves a continuous backup of a cluster whose clock is wrong. Its note has the follower's own time.
 record_skewed_backup() {
     local -x DISTDB_NODE=skewed
     start_node skewed --bootstrap --enable-faults
     wait_for skewed synced
     ctl fault clock 1h
+    eventually is_clock_ahead
     ctl put key value
     background "$bin/distdbctl" backup --follow data/skewed-follow
     eventually ctl backup verify data/skewed-follow
