@@ -117,6 +117,21 @@ def test_clients_that_do_not_read_hold_up_nobody_and_miss_nothing():
         stream.cancel()
 
 
+def test_a_pause_does_not_change_which_keys_are_sorted():
+    client = Client()
+    # The first 41 keys are the oldest and the newest, so all others sort between them.
+    for number in [*range(20), *range(41, 60), *range(20, 41)]:
+        client.put([(b"paused/%02d" % number, b"v" * 30_000)])
+    # etcd sorts each chunk by itself, and then skips or repeats keys.
+    target = Request.KEY if IS_ETCD else Request.MOD
+    # The 41 keys that are sorted fit into one page, but not into one chunk.
+    request = Request(key=b"paused/", range_end=b"paused0", limit=40, sort_target=target)
+    stream = Client(has_small_window=True).chunks(request)
+    first = next(stream)
+    time.sleep(2.5)
+    assert_equal(merge([first, *stream]), client.range(request))
+
+
 def test_a_compaction_in_mid_stream_gives_all_or_an_error():
     client = Client()
     expected = client.range(EVERYTHING)

@@ -1,6 +1,7 @@
 //! Converts an etcd range request to a scan of the daemon, and the scan's result to etcd's
 //! response.
 
+use bytes::Bytes;
 use distdb_protocol::ops::keys::Read;
 use distdb_protocol::ops::scan::{Page, Scan, Sort};
 
@@ -94,6 +95,11 @@ pub(super) async fn sort_first_keys(
     }
     let mut ordered = RangeRequest { sort_order: SortOrder::ASCEND, ..request.clone() };
     if !page.cut {
+        // A stream may drop a part of this page, and read it again with the returned scan. That
+        // scan must not sort the keys after this page into the answer.
+        if let Some(end) = range_end_of(&page) {
+            ordered.range_end = end;
+        }
         sort_page(request, &mut page);
         return Ok((scan_of(&ordered)?, page));
     }
@@ -107,13 +113,18 @@ pub(super) async fn sort_first_keys(
             page = context.page(rest.clone()).await?;
             unsorted = rest;
         }
-        let last = page.items.last().ok_or(Status::DENIED)?;
-        ordered.range_end = [last.key.as_bytes(), keys::ZERO].concat().into();
+        ordered.range_end = range_end_of(&page).ok_or(Status::DENIED)?;
     }
     let sorted = scan_of(&ordered)?;
     let mut page = context.page(sorted.clone()).await?;
     page.count = count;
     Ok((sorted, page))
+}
+
+/// The `range_end` of a range whose last key is the last one of `page`; `None` for an empty page.
+fn range_end_of(page: &Page) -> Option<Bytes> {
+    let last = page.items.last()?;
+    Some([last.key.as_bytes(), keys::ZERO].concat().into())
 }
 
 /// Sorts a page that has all of the first `limit + 1` keys, and then applies the request's limit.
