@@ -275,9 +275,10 @@ impl ModelRun {
         }
         if signal == Signal::SIGKILL {
             let is_due = process.term_at.is_some_and(|at| time >= at + READER_KILL_AFTER);
-            return if !(is_held(index) && is_due) {
-                fail("is killed early")
-            };
+            if !(is_held(index) && is_due) {
+                fail("is killed early");
+            }
+            return;
         }
         if signal == Signal::SIGTERM && process.term_at.is_some() {
             fail("gets TERM twice");
