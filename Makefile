@@ -85,7 +85,7 @@ PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)
 CHECKED_ARCHIVE = $(abspath $(or $(ARCHIVE),$(if $(DEB),,$(shell ls -t $(BUILT)/distdb-*.tar.gz | head -n 1))))
 UNITS := lib/systemd/system
 # A test that lacks one of these is skipped, because not every distribution has them.
-OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prometheus ansible-playbook strace zsh \
+OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prometheus ansible-playbook strace zsh java \
     mount umount losetup chattr btrfs mkfs.btrfs mkfs.ext4 mkfs.xfs || \
     echo 'warning: the tests that need these tools are skipped' >&2
 
