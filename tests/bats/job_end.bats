@@ -132,11 +132,12 @@ late_write_exits_with() {
 
 @test "the survivor of a command that is killed, or of a holder and its guard, stays fenced" {
     prepare_job
+    # A subshell kills them, because the command dies with its guard.
     for victims in '$$' '$PPID $(ps -o ppid= -p $PPID)'; do
         rm -f code go pid-late
         wrap 'lock l' --ttl $((2 * slowness))s -- bash -c "./late distdbctl put k v &
             until [ -s pid-late ]; do read -rt 0.02 <>never; done
-            set -- $victims; [ \$1 = \$\$ ] || kill -STOP \$@; kill -KILL \$@; read -r <>never"
+            set -- $victims; [ \$1 = \$\$ ] || kill -STOP \$@; (kill -KILL \$@); read -r <>never"
         end_of "$helper"
         late_write_exits_with 6
     done

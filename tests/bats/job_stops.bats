@@ -171,7 +171,8 @@ END
 }
 
 @test "behind a launcher that forwards the signal, a script's cleanup is not signalled again" {
-    printf '#!/bin/bash\ntrap "./server cleanup; touch cleaned" EXIT; sh -c "%s"\n' \
+    # An EXIT trap would start at once, and could get the signal that timeout then sends its group.
+    printf '#!/bin/bash\ntrap "./server cleanup; touch cleaned; exit" TERM; sh -c "%s"\n' \
         'touch began; exec tail -f never' >script
     printf '#!/bin/sh\ntrap "touch cleaned; exit" TERM; touch began; while :; do /bin/true; done\n' >loop
     write_launcher

@@ -11,9 +11,9 @@ load ../compat/state_hashes
 load ../compat/version_5
 load ../compat/version_6
 load ../compat/versions
-
 mode=raft
 mapfile -t releases <"$compat/releases/commits"
+export BATS_TEST_TIMEOUT=$((80 * ${#releases[@]} * slowness))
 
 # Fails if a released item of the given kinds is not in the file `today`.
 still_offered() {
