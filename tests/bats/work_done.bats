@@ -137,6 +137,22 @@ interrupt() {
     done
 }
 
+@test "a lost lock spares a job's daemons, even if its guard is paused" {
+    wrap 'lock l' --ttl $((3 * slowness))s -- sh -c 'echo $DISTDB_LEASE >lease; echo $PPID >guard
+        setsid --fork ./server orphan; setsid ./server child & ./server a'
+    for name in orphan child a; do
+        eventually test -s "pid-$name"
+        helpers+=("$(<"pid-$name")")
+    done
+    kill -STOP "$(<guard)"
+    ctl lease revoke "$(<lease)"
+    end_of "$helper"
+    [ "$code" = 6 ]
+    is_dead "$(<pid-a)"
+    refute is_dead "$(<pid-orphan)"
+    refute is_dead "$(<pid-child)"
+}
+
 @test "TERM goes to a server and not to its workers, also below a script" {
     cat >master <<'END'
 import os, signal, subprocess

@@ -12,7 +12,7 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -24,7 +24,7 @@ use crate::process::helper::{ChildSetup, descendants, not_run};
 use crate::process::run::{RunInstruction, RunSettings, UserCommand};
 use crate::process::signal_number::SignalNumber;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
-use crate::process::stopping::{CommandKind, KillDeadlines, notices};
+use crate::process::stopping::{CommandKind, KillDeadlines, job, notices};
 use crate::process::tree::ProcessTree;
 use crate::process::{terminal, waiting};
 
@@ -79,6 +79,8 @@ pub(crate) struct GuardedCommand {
     /// not be killed with the command. For example, `distdbctl ... 2> >(logger)` makes `logger` a
     /// child of distdbctl. The sessions of the daemons that a stop spares are added.
     bystanders: BTreeSet<Pid>,
+    /// The sessions whose processes are no daemons.
+    job_sessions: BTreeSet<Pid>,
     /// The id under which the guard may free the job's leftovers of its lock.
     pub(crate) job_id: Option<u128>,
     /// The command's exit code, if the command has ended while some of its descendants were still
@@ -134,8 +136,11 @@ impl GuardedCommand {
         let mut guard = settings.command(words);
         configure(&mut guard);
         let bystanders = descendants::present();
+        let session = getsid(None)?;
+        let guard = guard.spawn()?;
         Ok(Self {
-            guard: guard.spawn()?,
+            job_sessions: [session, pid_of(&guard)].into(),
+            guard,
             instructions,
             reports,
             partial_line: Vec::new(),
@@ -259,13 +264,22 @@ impl GuardedCommand {
     }
 
     /// Kills the command and its descendants if the lease's deadline has passed. This is a fallback
-    /// for when the guard process, which normally kills them, is paused.
+    /// for when the guard process, which normally kills them, is late. It spares the same daemons.
     pub(crate) fn kill_if_overdue(&mut self) {
         let now = BootClockInstant::now();
         if now < self.deadlines.kill_at {
             return;
         }
-        let tree = ProcessTree::read(&self.bystanders);
+        let mut tree = ProcessTree::read(&self.bystanders);
+        self.job_sessions.extend(self.command);
+        if self.kind == CommandKind::Job
+            && job::may_have_daemons(tree.processes(), &self.job_sessions)
+        {
+            let run = tree.with_roles().into_view_of(pid_of(&self.guard));
+            let [daemons, _] = job::sort_sessions(&run, &self.job_sessions);
+            self.bystanders.extend(daemons);
+            tree = ProcessTree::read(&self.bystanders);
+        }
         let run = tree.below(pid_of(&self.guard), |_, _| true);
         descendants::pause(run.iter().copied());
         for pid in run {
@@ -340,8 +354,8 @@ impl GuardedCommand {
                 Ok(GuardProcessReport::Notice(notice, names)) => {
                     notices::print(notice, self.kind, &names, self.style);
                 }
-                Ok(GuardProcessReport::Spares(sessions)) => {
-                    self.bystanders.extend(sessions.into_iter().map(Pid::from_raw));
+                Ok(GuardProcessReport::JobSessions(sessions)) => {
+                    self.job_sessions.extend(sessions.into_iter().map(Pid::from_raw));
                 }
                 Ok(GuardProcessReport::Signalled) => self.is_guard_signalled = true,
                 Ok(GuardProcessReport::Stays) => self.does_guard_stay = true,

@@ -76,7 +76,7 @@ impl CheckGuardLink {
                 GuardProcessReport::Started(pid) => self.running = Some(Pid::from_raw(pid)),
                 GuardProcessReport::CommandEnded(_)
                 | GuardProcessReport::Notice(..)
-                | GuardProcessReport::Spares(_)
+                | GuardProcessReport::JobSessions(_)
                 | GuardProcessReport::Signalled
                 | GuardProcessReport::Stays => {}
                 GuardProcessReport::Ended { code, is_late } => {

@@ -139,14 +139,12 @@ pub(crate) enum RunProgress {
 pub(crate) struct CommandRun {
     command: LaunchedChild,
     kind: CommandKind,
-    policy: StopPolicy,
+    pub(super) policy: StopPolicy,
     /// The descendants that this process had before it started the command, which must not be
     /// killed with it. For example, with `distdbctl ... 2> >(logger)`, the logger is a child of
     /// distdbctl, because a process keeps its children across exec. A stop adds the pids of the
     /// processes that it spares, and the ids of their sessions.
     bystanders: BTreeSet<Pid>,
-    /// The sessions of a job's daemons, which its stop has added to `bystanders`.
-    pub(super) daemon_sessions: BTreeSet<Pid>,
     inherited_files: BTreeSet<PathBuf>,
     /// The write ends of [`StopPolicy::held_pipes`].
     held_pipes: BTreeMap<PathBuf, File>,
@@ -208,7 +206,6 @@ impl CommandRun {
             kind,
             policy: StopPolicy::new(kind, stop_signal, deadlines, command.pid, session),
             bystanders,
-            daemon_sessions: BTreeSet::new(),
             inherited_files,
             held_pipes: BTreeMap::new(),
             exit: None,
@@ -377,8 +374,7 @@ impl CommandRun {
                 tree = tree.with_roles();
                 let sessions = self.policy.choose_daemons(tree.processes());
                 if !sessions.is_empty() {
-                    self.bystanders.extend(&sessions);
-                    self.daemon_sessions.extend(sessions);
+                    self.bystanders.extend(sessions);
                     continue;
                 }
             }

@@ -57,7 +57,7 @@
 
 pub(super) mod graph;
 mod held_pipes;
-mod job;
+pub(super) mod job;
 #[cfg(test)]
 mod model;
 pub(crate) mod notices;
@@ -254,7 +254,7 @@ pub(super) struct StopPolicy {
     job_end: JobEnd,
     /// The sessions that belonged to a job when a stop was requested, such as that of `su`. Their
     /// orphans are no daemons.
-    job_sessions: BTreeSet<Pid>,
+    pub(super) job_sessions: BTreeSet<Pid>,
     /// Whether `job_sessions` has those of the latest request.
     has_job_sessions: bool,
     /// When the run first got KILL, and why.
@@ -382,9 +382,8 @@ impl StopPolicy {
 
     /// Whether [`Self::choose_daemons`] must be called before the next step.
     pub(super) fn may_find_daemons(&self, run: &[Process]) -> bool {
-        let is_known = |session| self.job_sessions.contains(&session);
-        let has_unknown = run.iter().any(|process| !process.session.is_some_and(is_known));
-        self.is_stopping_job() && (has_unknown || !self.has_job_sessions)
+        self.is_stopping_job()
+            && (!self.has_job_sessions || job::may_have_daemons(run, &self.job_sessions))
     }
 
     /// Returns the sessions that a job's stop spares (rule 5), to be left out of all later

@@ -129,6 +129,15 @@ impl ProcessTree {
         self
     }
 
+    /// Returns the processes as our child `parent` would list them.
+    pub(super) fn into_view_of(mut self, parent: Pid) -> Vec<Process> {
+        self.processes.retain(|process| process.pid != parent);
+        for process in &mut self.processes {
+            process.parent.take_if(|pid| *pid == parent);
+        }
+        self.processes
+    }
+
     /// Finds out the [`StdinState`] of each process. Returns `None` if that is not done by `until`.
     pub(super) fn with_stdin_states(
         mut self,

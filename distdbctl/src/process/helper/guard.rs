@@ -83,8 +83,8 @@ pub(crate) enum GuardProcessReport {
     /// A notice for the user that the command is slow to end or is being killed. The string has the
     /// names and pids of the processes that still run.
     Notice(StopNotice, String),
-    /// A stop has begun, and spares the daemons in these sessions.
-    Spares(Vec<i32>),
+    /// These sessions belong to the job, so their orphans are no daemons.
+    JobSessions(Vec<i32>),
     /// The guard itself has got a signal that asks for a stop, so the command probably has, too.
     Signalled,
     /// The guard will not exit after its last message, but become an [`ended_guard`].
@@ -172,11 +172,11 @@ impl GuardProcess {
             let notify = |notice, names| {
                 report(&self.reports, &GuardProcessReport::Notice(notice, names));
             };
-            let daemon_count = self.run.daemon_sessions.len();
+            let session_count = self.run.policy.job_sessions.len();
             let progress = self.run.advance(notify);
-            if self.run.daemon_sessions.len() > daemon_count {
-                let sessions = self.run.daemon_sessions.iter().map(|session| session.as_raw());
-                report(&self.reports, &GuardProcessReport::Spares(sessions.collect()));
+            if self.run.policy.job_sessions.len() > session_count {
+                let sessions = self.run.policy.job_sessions.iter().map(|session| session.as_raw());
+                report(&self.reports, &GuardProcessReport::JobSessions(sessions.collect()));
             }
             let wake_at = match progress {
                 RunProgress::RunsUntil(wake_at) => wake_at,

@@ -53,12 +53,20 @@ impl JobEnd {
     }
 }
 
+/// Whether [`sort_sessions`] can find a daemon. Unlike that, this needs no roles.
+pub(in crate::process) fn may_have_daemons(run: &[Process], own_sessions: &BTreeSet<Pid>) -> bool {
+    run.iter().any(|process| process.session.is_none_or(|session| !own_sessions.contains(&session)))
+}
+
 /// Returns the sessions of the daemons that a job has started, and then the job's other sessions.
 /// `own_sessions` are known to be the job's.
 ///
 /// A process in another session is no daemon if a program such as `su` or `sudo` waits for it. Its
 /// whole session then belongs to the job.
-pub(super) fn sort_sessions(run: &[Process], own_sessions: &BTreeSet<Pid>) -> [BTreeSet<Pid>; 2] {
+pub(in crate::process) fn sort_sessions(
+    run: &[Process],
+    own_sessions: &BTreeSet<Pid>,
+) -> [BTreeSet<Pid>; 2] {
     let mut job = BTreeMap::<Pid, &Process>::new();
     let mut sessions = BTreeSet::new();
     for process in run {
