@@ -160,7 +160,7 @@ add_nodes() {
     mode=broadcast
     start_cluster 2
     for node in node1 node2; do
-        [ "$(ctl --node $node upgrade finalize)" = 'the cluster is already at version 6' ]
+        [ "$(ctl --node $node upgrade finalize)" = 'the cluster is already at version 7' ]
     done
 }
 

@@ -3,7 +3,7 @@
 # shellcheck shell=bash disable=SC2154
 
 # This tree's cluster version.
-NEWEST=6
+NEWEST=7
 # The version to which it raises older clusters by itself.
 OLDEST_SERVED=5
 

@@ -12,7 +12,7 @@ use crate::config::StorageLimits;
 /// The newest cluster version that this node supports. A cluster version fixes the formats of log
 /// entries, messages and files. The node uses a version only once the cluster has agreed on it
 /// ([`crate::node::Node::cluster_version`]).
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 
 /// The oldest cluster version that this node serves: that of the previous release. A cluster at an
 /// older version still opens, and is raised to this one by itself.
