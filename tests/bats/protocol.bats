@@ -91,7 +91,7 @@ error_code() {
         printf '\xff\xfe{"op":"live"}\n'
         printf '{"op":"get","key":"\xff"}\n'
         printf '%s\n' '[]' null 7 '"live"' 'get name' '{' '{"op":"live"' '{"op":"live"}{"op":"live"}' \
-            '{"op":"get","key":NaN}' '{"op":"get","key":"\ud800"}' ''
+            '{"op":"get","key":NaN}' ''
         printf '\xef\xbb\xbf{"op":"live"}\n'
     } >lines
     while IFS= read -r line; do
@@ -100,6 +100,11 @@ error_code() {
         refute grep -q after replies
     done <lines
     expect 1 ctl get key
+}
+
+@test "half a surrogate pair fails under its request's id, and the connection stays open" {
+    printf '%s\n' '{"id":1,"op":"put","key":"k","value":"\ud83d"}' '{"id":2,"op":"live"}' | say node1 >replies
+    jq -se 'map([.id, .ok, .error.code]) | sort == [[1, false, "bad_request"], [2, true, null]]' replies
 }
 
 @test "P6: 100,000 brackets are refused" {

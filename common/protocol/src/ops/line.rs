@@ -46,7 +46,10 @@ impl Call {
         let object = object.and_then(|line| str::from_utf8(line).ok());
         let members =
             object.and_then(|line| serde_json::from_str::<JsonFieldReader<'_>>(line).ok());
-        let mut members = members.ok_or_else(|| closing("line is not a JSON object"))?;
+        let Some(mut members) = members else {
+            let error = object.and_then(half_surrogate_pair_error);
+            return Err(error.unwrap_or_else(|| closing("line is not a JSON object")));
+        };
         if members.nesting() > NESTING_MAX {
             return Err(closing("line is nested more than 16 levels deep"));
         }
@@ -123,8 +126,20 @@ impl RequestTag {
     }
 }
 
-/// Parses only the request id from `line`. Used when a request has too many JSON values to be
-/// parsed in full, so that the error reply can still carry its id.
+/// Returns the error for an unparsable `line` whose only fault is an escape such as `\ud83d`, which
+/// stands for no character. JavaScript's `slice` makes such strings, and they say nothing bad about
+/// the connection's later lines.
+fn half_surrogate_pair_error(line: &str) -> Option<Box<LineError>> {
+    let without_surrogates = line.replace(r"\ud", r"\u0").replace(r"\uD", r"\u0");
+    serde_json::from_str::<JsonFieldReader<'_>>(&without_surrogates).ok()?;
+    let id = id_of(line.as_bytes()).or_else(|| id_of(without_surrogates.as_bytes()));
+    let failure = Failure::bad_request("a string has half of a UTF-16 surrogate pair")
+        .with_hint("cut text between characters, or send the bytes as base64");
+    Some(Box::new(LineError { id: id.filter(|id| !id.is_long()), failure, close: false }))
+}
+
+/// Parses only the request id from `line`. Used when a request can't be parsed in full, so that the
+/// error reply can still carry its id.
 fn id_of(line: &[u8]) -> Option<Id> {
     #[derive(Deserialize)]
     struct RequestIdEnvelope {

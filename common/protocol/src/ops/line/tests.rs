@@ -187,7 +187,7 @@ fn a_line_that_is_no_object_ends_the_connection() {
         b"get name",
         b"\xef\xbb\xbf{\"op\":\"live\"}",
         b"{\"op\":\"get\",\"key\":\"\xff\"}",
-        br#"{"op":"get","key":"\ud800"}"#,
+        br#"{"op":"get","key":"\ud800""#,
         br#"{"op":"get","key":NaN}"#,
         b"{\"op\":\"live\"}\0",
         br#"{"op":"live"}{"op":"live"}"#,
@@ -199,6 +199,18 @@ fn a_line_that_is_no_object_ends_the_connection() {
         assert_eq!(error.failure.code, ErrorCode::BadRequest, "{shown}");
         assert!(error.close, "{shown}: {}", error.failure.message);
     }
+}
+
+#[test]
+fn half_a_surrogate_pair_fails_only_its_request() {
+    let texts = [r"\ud83d", r"a\uDE00", r"\ud83d\\\ude00", r"\ud83d\ud83d\ude00", r"\\\ud83d"];
+    for text in texts {
+        for field in [format!(r#""value":"{text}""#), format!(r#""{text}":"v""#)] {
+            let error = fail(format!(r#"{{"op":"put","key":"k",{field},"id":7}}"#).as_bytes());
+            assert_eq!((error.id, error.close), (Some(Id::Unsigned(7)), false), "{field}");
+        }
+    }
+    parse(r#"{"op":"put","key":"k","value":"\ud83d\ude00 \\ud83d"}"#);
 }
 
 #[test]
