@@ -102,10 +102,10 @@ long_keys() {
 @test "binary keys stay in raft mode, and name no lock" {
     start_single
     ctl put --binary 'p/\xff' v
-    ctl mode set p/a causal
-    ctl mode set p/b broadcast
+    ctl mode set p/a/ causal
+    ctl mode set p/b/ broadcast
     refute ctl mode set p/ causal
-    for key in 'p/a\x00' 'p/b\xff'; do
+    for key in 'p/a/\x00' 'p/b/\xff'; do
         run ! ctl put --binary "$key" v
         [[ $output == *'a binary key needs raft mode'* ]]
     done

@@ -141,7 +141,7 @@ fn short_messages_pass_a_long_value_in_each_mode() {
     for rule in [Rule::Raft, Rule::Causal(Resolver::default()), Rule::Broadcast] {
         let cluster = LocalCluster::start(2, Mode::Raft);
         cluster.wait_voters(2);
-        cluster.set_mode("k", rule);
+        cluster.set_mode("k/", rule);
         let leader = cluster.leader();
         cluster.client(leader).put("other", "v").expect("both are up");
         cluster.fault(leader, FaultKind::Rate(50_000 / slowness()), &[]);
@@ -152,7 +152,7 @@ fn short_messages_pass_a_long_value_in_each_mode() {
         assert_eq!(cluster.client(leader).get("other"), Ok(Some("v".to_owned())), "{rule:?}");
         cluster.fault(leader, FaultKind::Heal, &[]);
         eventually("the value is intact", || {
-            cluster.client(1 - leader).get("k0") == Ok(Some("v".repeat(1_000_000)))
+            cluster.client(1 - leader).get("k/0") == Ok(Some("v".repeat(1_000_000)))
         });
     }
 }
@@ -162,7 +162,7 @@ fn short_messages_pass_a_long_value_in_each_mode() {
 fn only_writers_in_broadcast_mode_wait_for_a_thin_link() {
     let cluster = LocalCluster::start(3, Mode::Raft);
     cluster.wait_voters(3);
-    cluster.set_mode("k", Rule::Broadcast);
+    cluster.set_mode("k/", Rule::Broadcast);
     let leader = cluster.leader();
     let far = cluster.followers()[0];
     cluster.fault(leader, FaultKind::Rate(32_000), &[far]);
@@ -174,13 +174,13 @@ fn only_writers_in_broadcast_mode_wait_for_a_thin_link() {
         assert!(writer.line().is_some_and(|it| it.contains(r#""ok":true"#)));
     }
     assert!(cluster.client(leader).put("other", "v").is_ok());
-    assert_eq!(cluster.client(leader).get("k11"), Ok(None));
+    assert_eq!(cluster.client(leader).get("k/11"), Ok(None));
     cluster.fault(leader, FaultKind::Heal, &[]);
-    eventually("nothing is lost", || cluster.client(far).get("k11").is_ok_and(|it| it.is_some()));
+    eventually("nothing is lost", || cluster.client(far).get("k/11").is_ok_and(|it| it.is_some()));
 }
 
 fn put_line(number: u64, bytes: usize) -> Vec<u8> {
-    let put = Request::put(key(&format!("k{number}")), text(&"v".repeat(bytes)));
+    let put = Request::put(key(&format!("k/{number}")), text(&"v".repeat(bytes)));
     Call { id: Some(Id::Unsigned(number)), ..Call::new(put) }.to_line()
 }
 

@@ -156,7 +156,7 @@ pub enum Coverage {
 
 /// Whether `prefix` ends in a letter or digit. All characters beyond ASCII count, because members
 /// must agree, whichever version of Unicode they know.
-pub(crate) fn ends_in_name(prefix: &str) -> bool {
+pub fn ends_in_name(prefix: &str) -> bool {
     prefix.ends_with(|last: char| last.is_ascii_alphanumeric() || !last.is_ascii())
 }
 

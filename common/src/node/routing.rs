@@ -1,6 +1,6 @@
 //! Routes each request to its mode, and answers the requests that need no mode.
 
-use distdb_protocol::access::ROLE;
+use distdb_protocol::access::{ROLE, ends_in_name};
 use distdb_protocol::modes::{Mode, Rule};
 use distdb_protocol::ops::access::{Allow, Disallow};
 use distdb_protocol::ops::admin::Cancel;
@@ -236,7 +236,13 @@ impl Node {
         }
         self.mode_of(prefix)?;
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
-        if !raft_mode.state().modes.needs_consent(prefix, rule) {
+        let modes = &raft_mode.state().modes;
+        if ends_in_name(prefix) && !modes.rows().contains_key(prefix) {
+            let message = format!("the prefix {prefix:?} also matches keys such as {prefix}-2/key");
+            let hint = format!("write {prefix}/ for the folder, or end it in another separator");
+            return Err(Failure::bad_request(message).with_hint(hint));
+        }
+        if !modes.needs_consent(prefix, rule) {
             return Ok(());
         }
         if self.has_local_keys(prefix) {
