@@ -61,3 +61,13 @@ load jobs
     ctl queue push jobs first --once order-16
     [ "$(ctl queue list jobs | cut -f 4 | xargs)" = 'first second mail' ]
 }
+
+@test "a push waits for its node to restart" {
+    listen=$(address node1)
+    kill_node node1
+    background "$bin/distdbctl" queue push jobs item 2>said
+    eventually grep -q 'waiting for it' said
+    start_node node1
+    wait "$helper"
+    [ "$(ctl queue list jobs | cut -f 4)" = item ]
+}

@@ -62,6 +62,6 @@ saved() {
     ctl backup saved
     expect 65 ctl import saved
     [[ $stderr == *'distdbd --restore'* ]]
-    expect 65 ctl import <(ctl export '' | gzip)
+    expect 65 ctl import <(ctl export | gzip)
     [[ $stderr == *zcat* ]]
 }

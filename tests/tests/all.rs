@@ -32,6 +32,7 @@ mod properties;
 mod recovery;
 mod reinstalling;
 mod restoring;
+mod rules;
 mod scripts;
 mod sim;
 mod soak;

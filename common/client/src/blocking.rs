@@ -14,6 +14,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::observe::{self, Observe};
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{CONNECT_MAX, Watches};
@@ -23,6 +24,7 @@ use distdb_protocol::ops::keys::{Delete, Incr, Selection};
 use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::{self, ReplyLine};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -31,7 +33,9 @@ use crate::election::Leader;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{self, Clock, Deadline};
-use crate::shared_methods::{SharedSession, lock, methods, result};
+use crate::shared_methods::{
+    SharedSession, lock, methods, refuse_ambiguous, refuse_other_modes, result,
+};
 use crate::watch::{Changes, Watch, WatchSubscription};
 
 type UnixSocketNodeLink = raw::Link<UnixSocketTransport>;
@@ -108,7 +112,7 @@ impl Client {
     /// The lock is held until the returned [`LockGuard`] is dropped. Use [`Lock::wait`] to limit
     /// the wait.
     pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
-        lease::acquire(self.another(), &lock.into())
+        lease::acquire(self, &lock.into())
     }
 
     /// Returns an iterator over the successive leaders of the election or lock `name`.
@@ -125,6 +129,14 @@ impl Client {
 
     fn another(&self) -> UnixSocketNodeLink {
         lock(&self.link).another()
+    }
+
+    fn refuse_ambiguous(&self, prefix: &str) -> Result<(), Error> {
+        run_blocking(refuse_ambiguous(&mut driver::BlockingDriver::of(self), prefix))
+    }
+
+    fn refuse_other_modes(&self, span: &Span) -> Result<(), Error> {
+        run_blocking(refuse_other_modes(&mut driver::BlockingDriver::of(self), span))
     }
 
     fn request<R: DeserializeOwned>(

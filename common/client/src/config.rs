@@ -2,7 +2,8 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind, Policy};
@@ -28,7 +29,12 @@ use crate::raw::{self, Connection, Transport};
 /// ```
 #[derive(Debug, Clone)]
 pub struct Config {
-    sockets: Arc<[PathBuf]>,
+    /// Unset until a socket is found in `searched_dir`.
+    sockets: Arc<OnceLock<Vec<PathBuf>>>,
+    /// The runtime directory whose only socket is to be used, if the user has named no node.
+    searched_dir: Option<Arc<Path>>,
+    /// Whether a daemon has ever accepted a connection, which shows that its socket is no typo.
+    has_connected: Arc<AtomicBool>,
     pub(crate) timeout: Duration,
     daemon_user: Option<Arc<str>>,
     /// The first name in `DISTDB_NODE`, if that has several. It is the default instance of a
@@ -43,9 +49,11 @@ impl Config {
     ///
     /// The client uses the first node that answers, and switches to the next when that node fails.
     pub fn new(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
-        let sockets = sockets.into_iter().map(Into::into).collect();
+        let sockets: Vec<_> = sockets.into_iter().map(Into::into).collect();
         Self {
-            sockets,
+            sockets: Arc::new(sockets.into()),
+            searched_dir: None,
+            has_connected: Arc::default(),
             timeout: Duration::from_secs(5),
             daemon_user: None,
             first_node: None,
@@ -60,7 +68,7 @@ impl Config {
     ///
     /// 1. the path in `DISTDB_SOCKET`;
     /// 2. the sockets of the nodes in `DISTDB_NODE`, a comma-separated list of names;
-    /// 3. the only socket in the runtime directory.
+    /// 3. the only socket in the runtime directory. If there is none yet, requests wait for it.
     ///
     /// The runtime directory is `DISTDB_RUNTIME_DIR` if that is set. Otherwise it is `/run/distdb`,
     /// except for a user who has a daemon of their own, even one that is down: they get
@@ -69,7 +77,7 @@ impl Config {
     /// # Errors
     ///
     /// Fails if `DISTDB_NODE` has an invalid name, or if neither `DISTDB_SOCKET` nor `DISTDB_NODE`
-    /// is set and the runtime directory does not have exactly one socket. Also fails if
+    /// is set and the runtime directory has several sockets. Also fails if
     /// `DISTDB_HOST` is set, because the library can't reach another machine, and the local node
     /// may belong to another cluster.
     pub fn from_env() -> Result<Self, Error> {
@@ -90,15 +98,25 @@ impl Config {
                     .with_hint("set DISTDB_RUNTIME_DIR; the system's daemon is in /run/distdb")
             })
         };
-        let sockets = match (variable("DISTDB_SOCKET"), text("DISTDB_NODE")) {
-            (Some(socket), _) => vec![socket.into()],
-            (None, Some(names)) => sockets_of_nodes(&dir()?, &names)?,
-            (None, None) => vec![only_socket(&dir()?)?],
+        let config = match (variable("DISTDB_SOCKET"), text("DISTDB_NODE")) {
+            (Some(socket), _) => Self::new([socket]),
+            (None, Some(names)) => Self::new(sockets_of_nodes(&dir()?, &names)?),
+            (None, None) => Self::searching(&dir()?)?,
         };
-        let names = text("DISTDB_NODE").filter(|_| sockets.len() > 1);
+        let names = text("DISTDB_NODE").filter(|_| config.sockets().len() > 1);
         let first_node = names.and_then(|names| Some(names.split_once(',')?.0.trim().into()));
         let daemon_user = text("DISTDB_DAEMON_USER").map(Into::into);
-        Ok(Self { daemon_user, first_node, ..Self::new(sockets) })
+        Ok(Self { daemon_user, first_node, ..config })
+    }
+
+    /// Creates a configuration for the only socket in `dir`, which need not exist yet.
+    fn searching(dir: &Path) -> Result<Self, Error> {
+        let unnamed = Self::new(None::<PathBuf>);
+        let config = Self { sockets: Arc::default(), searched_dir: Some(dir.into()), ..unnamed };
+        match config.find_sockets() {
+            Err(error) if error.kind() != ErrorKind::NoDaemon => Err(error),
+            Ok(_) | Err(_) => Ok(config),
+        }
     }
 
     /// Sets how long a request may take, including connecting and retries. The default is 5
@@ -128,9 +146,19 @@ impl Config {
         Self { has_session: true, ..self }
     }
 
-    /// Returns the socket paths, in the order in which they are tried.
+    /// Returns the socket paths, in the order in which they are tried. There is none as long as
+    /// [`Config::from_env`] has yet to find its socket.
     pub fn sockets(&self) -> &[PathBuf] {
-        &self.sockets
+        self.sockets.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Like [`Config::sockets`], but first searches the runtime directory if that is still needed.
+    pub(crate) fn find_sockets(&self) -> Result<&[PathBuf], Error> {
+        if let (None, Some(dir)) = (self.sockets.get(), &self.searched_dir) {
+            let socket = only_socket(dir)?;
+            self.sockets.get_or_init(|| vec![socket]);
+        }
+        Ok(self.sockets())
     }
 
     /// Makes the tokio client send requests as binary frames instead of JSON lines. The daemon must
@@ -151,12 +179,16 @@ impl Config {
     /// Creates a low-level link to the configured nodes, for distdb's own programs.
     #[doc(hidden)]
     pub fn link(&self) -> raw::Link<UnixSocketTransport> {
-        raw::Link::new(UnixSocketTransport(self.clone()), self.sockets.to_vec(), self.policy())
+        raw::Link::new(UnixSocketTransport(self.clone()), self.sockets().to_vec(), self.policy())
+    }
+
+    pub(crate) fn has_connected(&self) -> bool {
+        self.has_connected.load(Ordering::Relaxed)
     }
 
     pub(crate) fn policy(&self) -> Policy {
         let mut policy = Policy::new(self.timeout, raw::random());
-        policy.has_others = self.sockets.len() > 1;
+        policy.has_others = self.sockets().len() > 1;
         policy
     }
 }
@@ -175,12 +207,14 @@ impl Transport for UnixSocketTransport {
     type Channel = Connection;
 
     fn sockets(&self) -> Result<Vec<PathBuf>, Error> {
-        Ok(self.0.sockets.to_vec())
+        Ok(self.0.find_sockets()?.to_vec())
     }
 
     fn open(&self, socket: &Path, deadline: Instant) -> Result<Connection, Error> {
         let stream = raw::open(socket, self.0.daemon_user.as_deref(), deadline);
-        Ok(Connection::new(stream.map_err(|error| error.into_error(socket))?, socket))
+        let stream = stream.map_err(|error| error.into_error(socket))?;
+        self.0.has_connected.store(true, Ordering::Relaxed);
+        Ok(Connection::new(stream, socket))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use distdb_protocol::client::prefix::is_accidental;
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::{Key, KeyError, check_prefix};
@@ -282,10 +283,13 @@ pub(crate) fn to_prefix(prefix: &str) -> Result<String, Error> {
 /// Validates the prefix of a deletion, and refuses those that an empty variable leaves of `"{dir}"`
 /// and `"{dir}/"`.
 pub(crate) fn to_deleted_prefix(prefix: &str) -> Result<String, Error> {
-    let why = match prefix {
-        "" => "an empty prefix would remove every key; if that is intended, use delete_all",
-        "/" => r#"the prefix is only a slash; if that is intended, use delete_range("/", "0")"#,
-        _ => return to_prefix(prefix),
+    if !is_accidental(prefix) {
+        return to_prefix(prefix);
+    }
+    let why = if prefix.is_empty() {
+        "an empty prefix would remove every key; if that is intended, use delete_all"
+    } else {
+        r#"the prefix is only a slash; if that is intended, use delete_range("/", "0")"#
     };
     Err(invalid(ErrorCode::BadRequest, why))
 }

@@ -11,6 +11,7 @@ use distdb_protocol::ops::locks::{NamedLease, Sharing};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
 
+use crate::config::Config;
 use crate::key_value::{to_key, to_value};
 use crate::raw::Clock;
 
@@ -38,6 +39,9 @@ pub struct Lock {
 
 impl Lock {
     /// Describes the exclusive lock `name`, with no limit on the wait for it.
+    ///
+    /// If the client has never reached a node, as with a mistyped socket, acquiring the lock fails
+    /// after the client's timeout, or after [`Lock::wait`]. Later outages are waited out.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -79,14 +83,15 @@ impl Lock {
         Self { sharing: Sharing::Slots(holders), ..self }
     }
 
-    pub(crate) fn acquire(&self, policy: Policy) -> Result<Acquire, Error> {
+    pub(crate) fn acquire(&self, config: &Config, policy: Policy) -> Result<Acquire, Error> {
         let spec = LockSpec {
             name: to_key(&self.name)?,
             sharing: self.sharing,
             value: to_value(&self.value)?,
             is_election: self.is_election,
         };
-        Ok(Acquire::lock(Clock::Boot.now(), spec, self.ttl, self.wait, policy))
+        let acquire = Acquire::lock(Clock::Boot.now(), spec, self.ttl, self.wait, policy);
+        Ok(if config.has_connected() { acquire } else { acquire.failing_early_without(self.wait) })
     }
 }
 
@@ -120,6 +125,13 @@ impl LeaseValidity {
     pub(crate) fn update(&mut self, deadline: Result<Time, Error>) -> bool {
         self.0.update(Clock::Boot.now(), deadline)
     }
+}
+
+/// Returns the outcome of releasing a lock, given that of revoking its lease. Only a lease that had
+/// already ended is an error: any other failure leaves the work done, and the lease expires by
+/// itself.
+pub(crate) fn release_outcome(revoked: Result<(), Error>) -> Result<(), Error> {
+    revoked.or_else(|error| if error.is_lease_over() { Err(error) } else { Ok(()) })
 }
 
 pub(crate) fn revoke(lease: LeaseId) -> Call {

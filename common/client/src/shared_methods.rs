@@ -1,16 +1,21 @@
 //! The methods that send a single request, defined once for both clients.
 
 use distdb_protocol::client::Error;
+use distdb_protocol::client::driver::Driver;
+use distdb_protocol::client::prefix::{NeighbourSearch, folder_of, key_of_other_mode};
 use distdb_protocol::client::session::{self, Seen};
+use distdb_protocol::modes::end_of;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::reply::ReplyLine;
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
 
 use crate::key_value::invalid;
 
 /// Defines `get`, `put` and the other one-request methods once for both the blocking and the tokio
-/// client. Invoke it inside an `impl` that has a method `request`: `methods!(;)` generates blocking
-/// methods, and `methods!(async; .await)` async ones.
+/// client. Invoke it inside an `impl` that has the methods `request`, `refuse_ambiguous` and
+/// `refuse_other_modes`: `methods!(;)` generates blocking methods, and `methods!(async; .await)`
+/// async ones.
 macro_rules! methods {
     ($($async:ident)?; $($await:tt)*) => {
         /// Returns the entry for `key`, or `None` if the key does not exist.
@@ -58,8 +63,13 @@ macro_rules! methods {
         ///
         /// Refuses the prefixes `""` and `"/"`, which usually come from an empty variable. Use
         /// [`Self::delete_all`] for all keys, and `delete_range("/", "0")` for those below `/`.
+        ///
+        /// Also refuses a prefix such as `users/1` if it matches keys in a folder with a longer
+        /// name, such as `users/10/`. Write `users/1/` for the folder, or use
+        /// [`Self::delete_range`].
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
             let prefix = crate::key_value::to_deleted_prefix(prefix)?;
+            self.refuse_ambiguous(&prefix)$($await)*?;
             let request = Request::delete(Selection::Prefix(prefix));
             Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)
         }
@@ -72,8 +82,14 @@ macro_rules! methods {
 
         /// Removes the keys in raft mode from `start` up to, but not including, `end`, and returns
         /// how many were removed.
+        ///
+        /// # Errors
+        ///
+        /// Refuses an empty `start` or `end`, which usually comes from an empty variable, and a
+        /// range that has a key in causal or broadcast mode.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
-            let span = crate::txn::between(start, end);
+            let span = crate::txn::to_deleted_range(start, end)?;
+            self.refuse_other_modes(&span)$($await)*?;
             let arguments = distdb_protocol::ops::scan::DeleteRange::new(span);
             Ok(self.call::<crate::op::DeleteRange>(arguments)$($await)*?.deleted)
         }
@@ -92,7 +108,10 @@ macro_rules! methods {
         /// A condition that does not hold is not an error: check
         /// [`TxnResult::succeeded`](crate::TxnResult::succeeded).
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
-            let (sent, request) = txn.into_request()?;
+            let (sent, request, deleted_prefixes) = txn.into_request()?;
+            for prefix in &deleted_prefixes {
+                self.refuse_ambiguous(prefix)$($await)*?;
+            }
             let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
             crate::TxnResult::of(&sent, &request, &line)
         }
@@ -133,6 +152,27 @@ pub(crate) use methods;
 
 pub(crate) fn result<R>(reply: ReplyLine<R>) -> R {
     reply.result.expect("a success has a result")
+}
+
+/// Fails if a deletion of `prefix` would reach a neighbouring folder, probably by accident.
+pub(crate) async fn refuse_ambiguous(driver: &mut impl Driver, prefix: &str) -> Result<(), Error> {
+    let search = NeighbourSearch::at_node(driver, prefix.as_bytes(), None).await?;
+    let Some(key) = search.neighbour() else { return Ok(()) };
+    let message = format!("the prefix {prefix:?} also matches {key}, outside its folder");
+    let folder = folder_of(prefix);
+    let end = end_of(prefix).unwrap_or_default();
+    let hint = format!(
+        "write {folder:?} for the folder alone, or delete_range({prefix:?}, {end:?}) for all these keys"
+    );
+    Err(invalid(ErrorCode::BadRequest, message).with_hint(hint))
+}
+
+/// Fails if a deletion of `span` would skip a key, because that is not in raft mode.
+pub(crate) async fn refuse_other_modes(driver: &mut impl Driver, span: &Span) -> Result<(), Error> {
+    let Some((key, mode)) = key_of_other_mode(driver, span).await? else { return Ok(()) };
+    let message = format!("{key} is in {} mode, but a range needs raft mode", mode.as_str());
+    let hint = "select only keys in raft mode, or use delete_prefix";
+    Err(invalid(ErrorCode::ModeMismatch, message).with_hint(hint))
 }
 
 /// Passes a request through unless it is a watch, whose answer is a stream and not one line.

@@ -43,13 +43,14 @@ use distdb_protocol::ops::keys::{Delete, Incr, Selection};
 use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::{self, ReplyLine};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::span::Span;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{Clock, Deadline};
-use crate::shared_methods::{SharedSession, methods};
+use crate::shared_methods::{SharedSession, methods, refuse_ambiguous, refuse_other_modes};
 use crate::tokio::pool::ConnectionPool;
 use crate::watch::{Watch, WatchSubscription};
 
@@ -175,6 +176,14 @@ impl Client {
             self.session.record(&outcome);
         }
         outcome
+    }
+
+    async fn refuse_other_modes(&self, span: &Span) -> Result<(), Error> {
+        refuse_other_modes(&mut driver::TokioDriver::of(self), span).await
+    }
+
+    async fn refuse_ambiguous(&self, prefix: &str) -> Result<(), Error> {
+        refuse_ambiguous(&mut driver::TokioDriver::of(self), prefix).await
     }
 }
 

@@ -1,10 +1,13 @@
 //! The builders and results of transactions.
 
+use std::fmt::Display;
+
 use distdb_protocol::client::{Error, txn};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::keys::Incr;
+use distdb_protocol::ops::number::NumberError;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
@@ -86,15 +89,17 @@ impl Txn {
     }
 
     /// Returns the request to send, and the [`Transaction`] that is needed to interpret its answer.
-    pub(crate) fn into_request(self) -> Result<(Transaction, Request), Error> {
-        let (transaction, TxnRequirements { has_bounds, mut fences }) = self.build()?;
+    /// Also returns the prefixes that it deletes.
+    pub(crate) fn into_request(self) -> Result<(Transaction, Request, Vec<String>), Error> {
+        let (transaction, requirements) = self.build()?;
+        let TxnRequirements { has_bounds, mut fences, deleted_prefixes } = requirements;
         fences.dedup();
         if let [one, other, ..] = *fences {
             let why = format!("a transaction takes one fencing token, but has {one} and {other}");
             return Err(invalid(ErrorCode::BadRequest, why));
         }
         let request = txn::request(&transaction, has_bounds, fences.pop())?;
-        Ok((transaction, request))
+        Ok((transaction, request, deleted_prefixes))
     }
 
     fn build(self) -> Result<(Transaction, TxnRequirements), Error> {
@@ -106,9 +111,10 @@ impl Txn {
             [(self.then, &mut transaction.then), (self.otherwise, &mut transaction.otherwise)]
         {
             for op in ops {
-                let (step, TxnRequirements { has_bounds, fences }) = op.0?;
+                let (step, TxnRequirements { has_bounds, fences, deleted_prefixes }) = op.0?;
                 all.has_bounds |= has_bounds;
                 all.fences.extend(fences);
+                all.deleted_prefixes.extend(deleted_prefixes);
                 steps.push(step);
             }
         }
@@ -125,6 +131,8 @@ struct TxnRequirements {
     /// range happens to equal a prefix.
     has_bounds: bool,
     fences: Vec<u64>,
+    /// The prefixes of [`Op::delete_prefix`], which are checked before the transaction is sent.
+    deleted_prefixes: Vec<String>,
 }
 
 /// A condition of a [`Txn`].
@@ -136,8 +144,34 @@ pub struct Compare(Result<Comparison, Error>);
 
 impl Compare {
     /// Creates a condition that compares the key's value with `value`, byte by byte.
+    ///
+    /// By their bytes, 10 is less than 9. So the transaction is refused if `relation` is an order
+    /// and `value` is a number: use [`Compare::number`] or [`Compare::bytes`].
     pub fn value(key: &str, relation: Relation, value: impl AsRef<[u8]>) -> Self {
+        let target = to_value(value.as_ref()).and_then(|value| {
+            if txn::orders_number_as_bytes(relation, &value) {
+                let why = format!("the condition on {key:?} compares bytes, so 10 is less than 9");
+                let hint = "use the method number of Compare, or bytes if you mean that order";
+                return Err(invalid(ErrorCode::BadRequest, why).with_hint(hint));
+            }
+            Ok(Target::Value(value))
+        });
+        Self::new(key, relation, target)
+    }
+
+    /// Like [`Compare::value`], but also orders a number by its bytes.
+    pub fn bytes(key: &str, relation: Relation, value: impl AsRef<[u8]>) -> Self {
         Self::new(key, relation, to_value(value.as_ref()).map(Target::Value))
+    }
+
+    /// Creates a condition that compares the key's value with a decimal `number`, without rounding.
+    ///
+    /// A key that does not exist counts as 0. If the key's value is not a number, the transaction
+    /// fails, and neither branch is applied.
+    pub fn number(key: &str, relation: Relation, number: impl Display) -> Self {
+        let number = number.to_string().parse();
+        let number = number.map_err(|error: NumberError| invalid(ErrorCode::BadRequest, error));
+        Self::new(key, relation, number.map(Target::Number))
     }
 
     /// Creates a condition on the key's version: the number of writes since it was created.
@@ -204,6 +238,15 @@ pub(crate) fn between(start: &str, end: &str) -> Span {
     Span::bounded("", Some(start), Some(end))
 }
 
+pub(crate) fn to_deleted_range(start: &str, end: &str) -> Result<Span, Error> {
+    if start.is_empty() || end.is_empty() {
+        let why = "the start and the end of a range to delete must not be empty";
+        let hint = r#"to delete from the first key on, start at "\0""#;
+        return Err(invalid(ErrorCode::BadRequest, why).with_hint(hint));
+    }
+    Ok(between(start, end))
+}
+
 impl Op {
     /// Creates an operation that stores `value` under `key`.
     pub fn put(key: &str, value: impl AsRef<[u8]>) -> Self {
@@ -231,9 +274,13 @@ impl Op {
     ///
     /// The transaction is refused if `prefix` is `""` or `"/"`, which usually come from an empty
     /// variable. Use [`Op::delete_all`] or [`Op::delete_range`] for those keys.
+    /// So it is if the prefix is ambiguous, as for
+    /// [`Client::delete_prefix`](crate::Client::delete_prefix).
     pub fn delete_prefix(prefix: &str) -> Self {
-        let span = to_deleted_prefix(prefix).map(|prefix| Span::prefix(&prefix));
-        Self::new(span.map(DeleteRange::new).map(Step::DeleteRange))
+        Self(to_deleted_prefix(prefix).map(|prefix| {
+            let step = Step::DeleteRange(DeleteRange::new(Span::prefix(&prefix)));
+            (step, TxnRequirements { deleted_prefixes: vec![prefix], ..TxnRequirements::default() })
+        }))
     }
 
     /// Creates an operation that removes all keys in raft mode.
@@ -248,12 +295,14 @@ impl Op {
 
     /// Creates an operation that reads the keys from `start` up to, but not including, `end`.
     pub fn list_range(start: &str, end: &str) -> Self {
-        Self::bounded(Step::Scan(Scan::new(between(start, end))))
+        Self::bounded(Ok(Step::Scan(Scan::new(between(start, end)))))
     }
 
     /// Creates an operation that removes the keys from `start` up to, but not including, `end`.
+    ///
+    /// The transaction is refused if `start` or `end` is empty.
     pub fn delete_range(start: &str, end: &str) -> Self {
-        Self::bounded(Step::DeleteRange(DeleteRange::new(between(start, end))))
+        Self::bounded(to_deleted_range(start, end).map(DeleteRange::new).map(Step::DeleteRange))
     }
 
     /// Creates an operation that replaces the value of an existing key, and keeps its lease.
@@ -280,8 +329,9 @@ impl Op {
         Self(step.map(|step| (step, TxnRequirements::default())))
     }
 
-    fn bounded(step: Step) -> Self {
-        Self(Ok((step, TxnRequirements { has_bounds: true, ..TxnRequirements::default() })))
+    fn bounded(step: Result<Step, Error>) -> Self {
+        let requirements = TxnRequirements { has_bounds: true, ..TxnRequirements::default() };
+        Self(step.map(|step| (step, requirements)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! What to watch, and what a watch delivers.
 
 use distdb_protocol::client::Error;
+use distdb_protocol::client::prefix::is_folder;
 use distdb_protocol::client::watch::{self, PROGRESS, Watches};
 use distdb_protocol::ops::admin;
 use distdb_protocol::ops::failure::ErrorCode;
@@ -26,8 +27,12 @@ use crate::key_value::{to_key, to_prefix, value_bytes};
 pub struct Watch(Result<admin::Watch, Error>, Option<Span>);
 
 impl Watch {
-    /// Describes a watch of one key.
+    /// Describes a watch of one key. A `key` that ends in a slash stands for all keys below it, as
+    /// in `distdbctl watch`.
     pub fn key(key: &str) -> Self {
+        if is_folder(key) {
+            return Self::prefix(key);
+        }
         Self(to_key(key).map(Selection::Key).map(admin::Watch::new), None)
     }
 

@@ -5,6 +5,7 @@
 //! - [`session`] remembers what a client has seen, so that no node shows it an older state.
 //! - [`pages`] continues a list at the revision of its first page.
 //! - [`txn`] chooses the operation for a transaction, and converts its answer to one common form.
+//! - [`prefix`] decides what a prefix without a final slash means.
 //! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
@@ -44,6 +45,8 @@ pub mod once;
 pub mod pages;
 pub mod pipeline;
 mod policy;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod prefix;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod queue;
 pub mod retry;

@@ -25,6 +25,7 @@ use distdb_protocol::sizes::LINE_BYTES_MAX;
 use distdb_protocol::value::Value;
 
 use crate::cmd::printing::differences;
+use crate::cmd::ranges::KeyScope;
 use crate::connect::binary_keys;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::error::CliError;
@@ -62,6 +63,8 @@ impl ValueWithLease {
 /// raft mode.
 pub(crate) struct PrefixSnapshot {
     prefix: String,
+    /// The keys with `prefix` that the snapshot covers.
+    span: Span,
     modes: ModeTable,
     /// Whether the snapshot covers binary keys too.
     pub(crate) has_binary: bool,
@@ -89,8 +92,8 @@ impl PrefixSnapshot {
         let revision = items.iter().map(|item| item.mod_revision).max().unwrap_or(0);
         let settings = items.iter().map(|item| Ok((item.key.clone(), ValueWithLease::of(item)?)));
         let settings = settings.collect::<Result<_, CliError>>()?;
-        let prefix = prefix.to_owned();
-        Ok(Self { prefix, modes, has_binary: false, revision, settings, unchanged: 0 })
+        let (prefix, span) = (prefix.to_owned(), Span::prefix(prefix));
+        Ok(Self { prefix, span, modes, has_binary: false, revision, settings, unchanged: 0 })
     }
 
     /// Reads the keys that were written or deleted since `at`, as they were then and as they are
@@ -98,27 +101,27 @@ impl PrefixSnapshot {
     /// has, unless a binary key was deleted.
     pub(crate) fn read_changed(
         client: &mut CliNodeClient,
-        prefix: &str,
+        scope: &KeyScope,
         at: Moment,
     ) -> Result<(Self, Self), CliError> {
+        let KeyScope { prefix, span, .. } = scope;
         let modes = raft_modes(client, prefix)?;
-        let now = count_at(client, prefix, None)?;
+        let now = count_at(client, span, None)?;
         let from = match at {
             Moment::Revision(revision) => revision,
-            Moment::UnixMs(_) => count_at(client, prefix, Some(at))?.revision.min(now.revision),
+            Moment::UnixMs(_) => count_at(client, span, Some(at))?.revision.min(now.revision),
         };
         let at = Moment::Revision(from);
         let mut keys = differing_keys(client, prefix, from, now.revision)?;
-        let then = count_at(client, prefix, Some(at))?;
+        let then = count_at(client, span, Some(at))?;
         let has_binary = then.binary + now.binary > 0;
-        let span =
-            if has_binary { Span::prefix(prefix).with_binary() } else { Span::prefix(prefix) };
+        let scanned = if has_binary { span.with_binary() } else { span.clone() };
         // A diff lacks binary keys, and keys that got their old values again, perhaps with new leases.
-        let mut written = binary_keys::scan(span, Some(Moment::Revision(now.revision)));
+        let mut written = binary_keys::scan(scanned, Some(Moment::Revision(now.revision)));
         written.min_mod_revision = from + 1;
         let written = scan_items(client, written)?;
         keys.extend(written.iter().map(|item| item.key.clone()));
-        keys.retain(|key| modes.mode_of(key.as_str()) == Mode::Raft);
+        keys.retain(|key| scope.has(key) && modes.mode_of(key.as_str()) == Mode::Raft);
         let mut old = if keys.len() as u64 > now.text / LIST_SHARE {
             items_at(client, prefix, at, &modes)?
         } else {
@@ -129,10 +132,12 @@ impl PrefixSnapshot {
         let unchanged_binary = now.binary.saturating_sub(count_binary(&written));
         if then.binary > unchanged_binary + count_binary(&old) {
             old.extend(deleted_binary_items(client, prefix, at, Moment::Revision(now.revision))?);
+            old.retain(|item| scope.has(&item.key));
         }
         let unchanged = (now.text + now.binary).saturating_sub(written.len() as u64);
         let written = Self::of(prefix, modes.clone(), written)?;
-        let written = Self { revision: now.revision, unchanged, has_binary, ..written };
+        let span = span.clone();
+        let written = Self { span, revision: now.revision, unchanged, has_binary, ..written };
         Ok((Self::of(prefix, modes, old)?, written))
     }
 
@@ -213,8 +218,7 @@ impl PrefixSnapshot {
     /// One condition on the keys' revisions detects puts. If there was no put, a deletion shows in
     /// the number of keys.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
-        let all = Span::prefix(&self.prefix);
-        let all = if self.has_binary { all.with_binary() } else { all };
+        let all = if self.has_binary { self.span.with_binary() } else { self.span.clone() };
         let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
         transaction.compares.push(no_put);
         let mut counted = FencedTransaction::new(transaction);
@@ -245,21 +249,22 @@ fn too_large(size: usize, unit: &str, limit: usize) -> CliError {
 /// Returns the cluster's current revision in raft mode, from a count-only scan of `prefix`. The
 /// scan works even if some keys under `prefix` use another replication mode.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
-    count_at(client, prefix, None).map(|counts| counts.revision)
+    count_at(client, &Span::prefix(prefix), None).map(|counts| counts.revision)
 }
 
-/// How many text keys and binary keys had a prefix at a revision.
+/// How many text keys and binary keys a range had at a revision.
 struct KeyCounts {
     revision: u64,
     text: u64,
     binary: u64,
 }
+
 fn count_at(
     client: &mut CliNodeClient,
-    prefix: &str,
+    span: &Span,
     at: Option<Moment>,
 ) -> Result<KeyCounts, CliError> {
-    let mut scan = binary_keys::scan(Span::prefix(prefix), at);
+    let mut scan = binary_keys::scan(span.clone(), at);
     scan.count_only = true;
     let page: Page = client.call(&Request::Scan(scan))?;
     let (revision, text) = page.revision.zip(page.count).ok_or_else(decode::contradictory)?;
@@ -390,5 +395,5 @@ pub(crate) fn needs_raft(name: &str, mode: Mode) -> CliError {
 
 /// Reads the mode table from the node's status.
 pub(crate) fn modes(client: &mut CliNodeClient) -> Result<ModeTable, CliError> {
-    modes_of(&client.call(&Request::Status)?).ok_or_else(decode::contradictory)
+    modes_of(&client.await_status()?).ok_or_else(decode::contradictory)
 }

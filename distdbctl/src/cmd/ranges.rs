@@ -1,12 +1,13 @@
-//! The parts of `put`, `delete` and `list` that use ranges or the operation `transact`, in raft
-//! mode.
+//! The flags for a range of keys, and the parts of `put`, `delete` and `list` that use ranges or the
+//! operation `transact`.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
+use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_protocol::ops::keys;
+use distdb_protocol::ops::keys::{self, Range, Selection};
 use distdb_protocol::ops::reply::{Item, Written};
 use distdb_protocol::ops::request::{OnceId, Request};
 use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
@@ -15,6 +16,7 @@ use distdb_protocol::ops::transaction::{
     Assign, Comparison, Step, StepDone, Transacted, Transaction,
 };
 
+use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::printing::items::{self, cells};
 use crate::cmd::printing::truncation;
@@ -24,16 +26,17 @@ use crate::connect::client::{CliNodeClient, decode};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::words;
+use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{self, CommandOutput, TextOutput};
 
 // The flags `--start` and `--end`, which limit a command to a range of keys.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct RangeFlags {
-    /// Only this key and those after it (raft mode)
+    /// Only this key and those after it
     #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
-    /// Only the keys before this one (raft mode)
+    /// Only the keys before this one
     #[arg(long, value_name = "KEY")]
     end: Option<OsString>,
 }
@@ -57,6 +60,56 @@ impl RangeFlags {
                 .with_hint("omit the flag for a range that is open at that end"));
         }
         binary.span(prefix, start, end)
+    }
+
+    /// Returns the keys to revert or export. `all` says how the command selects all keys.
+    pub(crate) fn select(&self, prefix: Option<&OsStr>, all: &str) -> Result<KeyScope, CliError> {
+        let span = self.span(prefix, BinaryKeysFlag::default())?;
+        let named = operands::prefix(prefix)?;
+        if prefix.is_some() {
+            prefix_checks::refuse_accidental(named.as_bytes(), all)?;
+        }
+        let is_range = self.are_given();
+        let prefix = match span.cover() {
+            Selection::Prefix(cover) if is_range => cover,
+            Selection::Prefix(_) | Selection::Key(_) => named,
+        };
+        Ok(KeyScope { prefix, with_binary: span.with_binary(), span, is_range })
+    }
+}
+
+/// The keys that a user has selected with a prefix, a range, or both.
+#[derive(Debug)]
+pub(crate) struct KeyScope {
+    /// A prefix of all these keys.
+    pub(crate) prefix: String,
+    pub(crate) span: Span,
+    with_binary: Span,
+    /// Whether the user has given a bound, so that `prefix` has only one reading.
+    pub(crate) is_range: bool,
+}
+
+impl KeyScope {
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.with_binary.has(key)
+    }
+
+    /// Returns a request that lists the text keys.
+    pub(crate) fn to_list(&self) -> Range {
+        let all = Range { prefix: self.prefix.clone(), ..Range::new() };
+        match self.span.clone() {
+            Span::Range { start, end } if self.is_range => Range { start: Some(start), end, ..all },
+            Span::Range { .. } | Span::Key(_) | Span::Bytes { .. } => all,
+        }
+    }
+
+    /// The message for a selection without keys.
+    pub(crate) fn no_key(&self) -> String {
+        if self.is_range {
+            "no key is in the range".to_owned()
+        } else {
+            format!("no key has the prefix {:?}", self.prefix)
+        }
     }
 }
 

@@ -5,8 +5,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::driver::run_blocking;
+use distdb_protocol::client::prefix::has_binary_key;
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::keys::{Moment, Read};
 use distdb_protocol::ops::reply::Item;
 use distdb_protocol::ops::request::{Call, Request};
@@ -14,7 +16,7 @@ use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 
 use crate::connect::client::{CliNodeClient, decode};
-use crate::error::{CliError, CliErrorCode};
+use crate::error::CliError;
 use crate::flags::arguments;
 use crate::formats::dollar_quote;
 use crate::output::CliOutputStreams;
@@ -100,11 +102,7 @@ pub(crate) fn has_any(
     prefix: &str,
     at: Option<Moment>,
 ) -> Result<bool, CliError> {
-    use ErrorCode::{BadRequest, ModeMismatch};
-    match client.call::<Page>(&count_request(Span::prefix(prefix), at)) {
-        Err(CliError { code: CliErrorCode::Node(BadRequest | ModeMismatch), .. }) => Ok(false),
-        page => Ok(page?.omitted.is_some()),
-    }
+    Ok(run_blocking(has_binary_key(client, scan(Span::prefix(prefix), at)))?)
 }
 
 /// Fails if a binary key has `prefix`, because no environment variable could be named after it.

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use distdb_client::raw::{self, Clock, Link};
 use distdb_protocol::client::acquire::{self, Acquire};
+use distdb_protocol::client::driver::Driver;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::session::{Seen, concerns};
 use distdb_protocol::client::{Error, Machine, Patience, Policy};
@@ -30,6 +31,7 @@ use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::reply::{Header, ReplyLine};
 use distdb_protocol::ops::request::{Call, OnceId, Request};
 use distdb_protocol::ops::status::Hello;
+use distdb_protocol::ops::status::Status;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::connect::client::connection::NodeConnection;
@@ -159,6 +161,12 @@ impl CliNodeClient {
     /// Sends a request, and retries until the timeout if that is safe and may help.
     pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         result(&self.call_raw(request, None)?)
+    }
+
+    /// Reads the node's status as a step of a command, and so waits for a node that is restarting.
+    pub(crate) fn await_status(&mut self) -> Result<Status, CliError> {
+        let attempts = self.link.lasting_attempts(Call::new(Request::Status), self.deadline());
+        result(&self.link.run::<IgnoredAny>(attempts)?.1)
     }
 
     /// Sends a paginated request, and passes each page to `take` until the last.
@@ -440,6 +448,29 @@ impl CliNodeClient {
     /// Closes the connection. The next request connects to another node, if there is one.
     pub(crate) fn leave(&mut self) {
         self.link.leave();
+    }
+}
+
+/// Sends the reads of a check. They stay out of the user's `--session`, which would count their
+/// causal values as seen, so that a deletion would remove them.
+pub(crate) struct SessionlessDriver<'a>(pub(crate) &'a mut CliNodeClient);
+
+impl Driver for SessionlessDriver<'_> {
+    async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
+        let link = &mut self.0.link;
+        Ok(link.run::<IgnoredAny>(link.attempts(call, link.deadline()))?.1)
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        self.0.status().await
+    }
+
+    async fn conclude<R: DeserializeOwned>(
+        &mut self,
+        request: Request,
+        ttl: Duration,
+    ) -> Result<R, Error> {
+        self.0.conclude(request, ttl).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks whether the user may read all keys with a prefix.
 
 use distdb_protocol::access::ROLE;
+use distdb_protocol::client::prefix::lacks_separator;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{Read, Selection};
@@ -28,7 +29,7 @@ pub(crate) fn require_readable(client: &mut CliNodeClient, prefix: &str) -> Resu
                  be incomplete"
             );
             // The node's hint grants the probe. Without its end, it grants the prefix.
-            let hint = if prefix.ends_with(char::is_alphanumeric) {
+            let hint = if lacks_separator(prefix) {
                 Some(format!("if only its folder is meant, ask for \"{prefix}/\""))
             } else {
                 error.hint.as_ref().map(|hint| hint.replace(PROBE_END, ""))

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use distdb_protocol::client::prefix::lacks_separator;
 use distdb_protocol::key::{Key, KeyError};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
@@ -93,10 +94,9 @@ impl ImportEntries {
     /// Refuses a key that would follow the prefix with no separator, or with two slashes.
     fn check_joint(&self, line: u64, key: &str) -> Result<(), CliError> {
         let prefix = &self.prefix;
-        let is_joint = |class: fn(char) -> bool| prefix.ends_with(class) && key.starts_with(class);
-        let (fault, better) = if is_joint(char::is_alphanumeric) {
+        let (fault, better) = if lacks_separator(prefix) && key.starts_with(char::is_alphanumeric) {
             ("no separator", format!("{prefix}/"))
-        } else if is_joint(|character| character == '/') && !self.takes_double_slash {
+        } else if prefix.ends_with('/') && key.starts_with('/') && !self.takes_double_slash {
             ("a double slash", prefix.trim_end_matches('/').to_owned())
         } else {
             return Ok(());

@@ -6,6 +6,7 @@ use std::env::{self, VarError};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use distdb_protocol::client::prefix::{folder_of, lacks_separator};
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::key::{Key, check_prefix};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
@@ -97,7 +98,7 @@ impl TemplateKeyReader {
         if let Some(map) = prefix_maps.get(prefix) {
             return Ok(map.clone());
         }
-        check_prefix(prefix).map_err(|error| invalid(format!("{prefix:?}: {error}")))?;
+        check_folder(prefix).map_err(invalid)?;
         let selection = Selection::Prefix(prefix.to_owned());
         if self.guesses(&selection) {
             return Ok(Value::from_pairs(Vec::<(Value, Value)>::new()));
@@ -207,4 +208,18 @@ fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
 /// evaluation with it.
 fn raise(error: RenderError) -> Error {
     invalid(error.to_string()).with_source(error)
+}
+
+/// Checks the argument of `keys`. Templates use `keys("web")` for the folder `web/`, and also for
+/// keys such as `web1`, so neither reading is safe.
+pub(super) fn check_folder(prefix: &str) -> Result<(), String> {
+    check_prefix(prefix).map_err(|error| format!("{prefix:?}: {error}"))?;
+    if !lacks_separator(prefix) {
+        return Ok(());
+    }
+    Err(format!(
+        "keys({prefix:?}) would also match longer names; write keys({:?}) for the folder, or read \
+         the folder above, and test each name with startswith",
+        folder_of(prefix)
+    ))
 }

@@ -164,13 +164,14 @@ impl Client {
 
     /// Removes the keys that begin with `prefix`, and returns their number.
     ///
-    /// Refuses "" and "/", which usually come from an empty variable.
+    /// Refuses "" and "/", which usually come from an empty variable. Also refuses a prefix such as
+    /// "users/1" if it matches keys in a folder with a longer name, such as "users/10/".
     fn delete_prefix(&self, py: Python<'_>, prefix: String) -> PyResult<Task> {
         self.start(py, |client| async move { client.delete_prefix(&prefix).await })
     }
 
     /// Removes the keys in raft mode from `start` up to, but not including, `end`, and returns
-    /// their number.
+    /// their number. Refuses an empty `start` or `end`, and a range with a key of another mode.
     fn delete_range(&self, py: Python<'_>, start: String, end: String) -> PyResult<Task> {
         self.start(py, |client| async move { client.delete_range(&start, &end).await })
     }
@@ -240,6 +241,8 @@ impl Client {
     }
 
     /// Begins a Watch of one `key`, of a `prefix`, or of the keys `between=(start, end)`.
+    ///
+    /// A `key` that ends in a slash stands for all keys below it.
     ///
     /// It yields every change from now on, or from the revision `start`. To miss nothing after a
     /// `list`, start at the list's revision plus one. With `previous`, events have the old value.

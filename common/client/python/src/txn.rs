@@ -23,9 +23,27 @@ pub(crate) struct Compare(library::Compare);
 #[pymethods]
 impl Compare {
     /// Compares the key's value with `value`, byte by byte.
+    ///
+    /// By their bytes, 10 is less than 9. So the transaction raises Invalid if the relation is an
+    /// order and `value` is a number: use `number` or `bytes`.
     #[staticmethod]
     fn value(key: String, relation: String, value: Value) -> PyResult<Self> {
         Ok(Self(library::Compare::value(&key, to_relation(&relation)?, value.0)))
+    }
+
+    /// Like `value`, but also orders a number by its bytes.
+    #[staticmethod]
+    fn bytes(key: String, relation: String, value: Value) -> PyResult<Self> {
+        Ok(Self(library::Compare::bytes(&key, to_relation(&relation)?, value.0)))
+    }
+
+    /// Compares the key's value with an int, float or Decimal, or with a str that spells a number.
+    ///
+    /// A key that does not exist counts as 0. If the key's value is not a number, the transaction
+    /// raises Invalid.
+    #[staticmethod]
+    fn number(key: String, relation: String, number: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(Self(library::Compare::number(&key, to_relation(&relation)?, number.str()?)))
     }
 
     /// Compares the number of writes to the key since it was created.

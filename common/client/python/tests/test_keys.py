@@ -7,7 +7,7 @@ import pytest
 
 import distdb
 from distdb import Compare, Op
-from nodes import PATIENCE, eventually
+from nodes import PATIENCE, SLOWNESS, eventually
 
 
 def keys(entries):
@@ -139,6 +139,41 @@ def test_without_a_socket_the_environment_chooses_the_node(node, monkeypatch):
     node.ctl("put", "a", "1")
     monkeypatch.setenv("DISTDB_RUNTIME_DIR", str(node.folder / "run"))
     assert distdb.Client(timeout=PATIENCE).get("a").text == "1"
+
+
+def test_the_first_request_waits_for_the_only_socket(node, monkeypatch, background):
+    node.kill()
+    node.socket.unlink()
+    monkeypatch.setenv("DISTDB_RUNTIME_DIR", str(node.folder / "run"))
+    client = distdb.Client(timeout=PATIENCE)
+    with pytest.raises(distdb.Unavailable, match="no socket"):
+        client.with_timeout(0.1).get("a")
+    pushing = background(client.queue("jobs").push, "item")
+    node.start()
+    assert pushing.result(PATIENCE) == "000000000001"
+
+
+def test_a_lock_fails_for_a_mistyped_socket(node):
+    with pytest.raises(distdb.Unavailable):
+        distdb.Client(node.folder / "mistyped", timeout=0.1).lock("a")
+
+
+def test_a_lock_waits_out_an_outage_of_a_node_that_its_client_knows(node, db, background):
+    db.get("a")
+    node.kill()
+    impatient = db.with_timeout(SLOWNESS)
+    locking = background(impatient.lock, "a")
+    for _ in range(2):
+        with pytest.raises(distdb.Unavailable):
+            impatient.get("a")
+    node.start()
+    locking.result(PATIENCE).release()
+
+
+def test_a_failed_release_leaves_the_work_done(node):
+    with distdb.Client(node.socket, timeout=SLOWNESS).lock("a", ttl=PATIENCE, wait=PATIENCE) as lock:
+        node.kill()
+    assert not lock.is_held()
 
 
 def test_a_node_that_is_down_is_unavailable(db, node):

@@ -5,6 +5,7 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::Driver;
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::blocking::{Client, UnixSocketNodeLink};
@@ -36,6 +37,11 @@ impl Driver for BlockingDriver {
             self.session.record(&outcome);
         }
         outcome.map(|(_, line)| line)
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        let attempts = self.link.lasting_attempts(Call::new(Request::Status), self.link.deadline());
+        Ok(result(self.link.run(attempts)?.0))
     }
 
     async fn conclude<R: DeserializeOwned>(

@@ -9,6 +9,7 @@ use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 
+use crate::blocking::Client;
 use crate::blocking::background::{self, StopOnDrop, StopRequest};
 use crate::blocking::{UnixSocketNodeLink, wait_for};
 use crate::lease::{self, LeaseValidity, Lock};
@@ -116,10 +117,10 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Fails if the lock may have been lost before this call, or if the request to release it
-    /// fails.
+    /// Fails if the lock may have been lost before this call. If only the request to release
+    /// it fails, this succeeds, and the lock is released when its lease expires.
     pub fn unlock(self) -> Result<(), Error> {
-        self.check().and(self.lease.revoke())
+        self.check().and(lease::release_outcome(self.lease.revoke()))
     }
 }
 
@@ -151,8 +152,9 @@ pub(super) fn grant(link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Er
     hold(link, acquire, ttl).map(|(lease, _)| lease)
 }
 
-pub(super) fn acquire(link: UnixSocketNodeLink, lock: &Lock) -> Result<LockGuard, Error> {
-    let acquire = lock.acquire(link.policy())?;
+pub(super) fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
+    let link = client.another();
+    let acquire = lock.acquire(&client.config, link.policy())?;
     let (lease, token) = hold(link, acquire, lock.ttl)?;
     Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
 }

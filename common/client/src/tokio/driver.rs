@@ -5,8 +5,10 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::Driver;
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::shared_methods::result;
 use crate::tokio::Client;
 
 #[derive(Debug)]
@@ -28,6 +30,12 @@ impl Driver for TokioDriver {
             client.pool.run(call, client.policy).await
         };
         outcome.map(|(_, line)| line)
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        let mut policy = self.0.policy;
+        policy.is_lasting = true;
+        Ok(result(self.0.pool.run(Call::new(Request::Status), policy).await?.0))
     }
 
     async fn conclude<R: DeserializeOwned>(

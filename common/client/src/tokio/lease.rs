@@ -135,10 +135,10 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Fails if the lock may have been lost before this call, or if the request to release it
-    /// fails.
+    /// Fails if the lock may have been lost before this call. If only the request to release
+    /// it fails, this succeeds, and the lock is released when its lease expires.
     pub async fn unlock(self) -> Result<(), Error> {
-        self.check().and(self.lease.revoke().await)
+        self.check().and(lease::release_outcome(self.lease.revoke().await))
     }
 }
 
@@ -216,7 +216,7 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error
 }
 
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
-    let (lease, token) = hold(client, lock.acquire(client.policy)?).await?;
+    let (lease, token) = hold(client, lock.acquire(&client.pool.config, client.policy)?).await?;
     Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
 }
 

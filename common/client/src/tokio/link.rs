@@ -29,7 +29,8 @@ impl NodeLineReader {
         let local = UnixSocketTransport(config.clone());
         // This blocking connect does not stall the runtime, because its deadline is now. A Unix
         // socket either connects at once or, if the listener's queue is full, times out at once.
-        let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
+        let opened =
+            open_any(config.find_sockets()?, at, |socket| local.open(socket, Instant::now()));
         let stream = opened.map_err(|error| match error.code() {
             Some(ErrorCode::Timeout) => Failure::new(ErrorCode::Overloaded, error.message()).into(),
             Some(_) | None => error,

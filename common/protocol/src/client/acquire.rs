@@ -132,6 +132,13 @@ impl Acquire {
         Self { outlasts_outages: false, ..self }
     }
 
+    /// Like [`Self::failing_early`], unless the user has given a `wait`. Only that says for how
+    /// long to put up with an outage at the start, which may be a mistyped socket.
+    #[must_use]
+    pub fn failing_early_without(self, wait: Option<Duration>) -> Self {
+        if wait.is_some_and(|wait| !wait.is_zero()) { self } else { self.failing_early() }
+    }
+
     /// Returns the next step, or `None` if the driver must wait.
     pub fn step(&mut self, now: Time) -> Result<Option<Step>, Error> {
         if let Some(step) = self.steps.pop_front() {

@@ -17,6 +17,7 @@ use crate::client::{Error, decode};
 use crate::ops::bytes;
 use crate::ops::reply::Item;
 use crate::ops::request::{Call, Request};
+use crate::ops::status::Status;
 use crate::value::Value;
 
 /// Sends requests to a cluster. Reads are as fresh as the request says, whatever the client has
@@ -25,6 +26,10 @@ use crate::value::Value;
 pub trait Driver {
     /// Sends `call` with the usual retries, and returns the line of its successful answer.
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error>;
+
+    /// Reads the node's status as a step of another request. Unlike a bare `status`, it waits for a
+    /// node that is restarting, as that request would.
+    async fn status(&mut self) -> Result<Status, Error>;
 
     /// Sends a request that stores the result of work done under a lease. It is retried for at
     /// least the lease's `ttl`, because without a stored result the work would be done again.

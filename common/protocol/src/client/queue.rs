@@ -21,7 +21,7 @@ pub use take::{Notice, Take, TakeDriver};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use crate::client::driver::{Driver, call};
+use crate::client::driver::Driver;
 use crate::client::{Error, decode, name, pages};
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -31,7 +31,6 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::{Incr, Put, Range};
 use crate::ops::reply::{Count, Item, List};
 use crate::ops::request::{Call, OnceId, Request};
-use crate::ops::status::Status;
 use crate::value::Value;
 
 /// The width to which item ids are padded with zeros, so that their keys sort in numeric order.
@@ -106,7 +105,7 @@ pub async fn push(
 ) -> Result<String, Error> {
     // Keep 10% of the quota free. Taking an item needs space too, so a queue that filled the quota
     // could never be emptied.
-    let raft = call::<Status>(driver, Request::Status).await?.raft;
+    let raft = driver.status().await?.raft;
     let used = raft.and_then(|raft| Some((raft.quota_used_bytes, raft.quota_bytes?)));
     if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
         let failure = Failure::new(

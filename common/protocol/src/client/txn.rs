@@ -3,16 +3,18 @@
 //! rely on its JSON and its limits.
 
 use crate::client::{Error, decode};
-use crate::ops::compare::Compare;
+use crate::ops::compare::{Compare, Relation};
 use crate::ops::failure::Failure;
 use crate::ops::fenced::FencedTransaction;
 use crate::ops::keys::{Delete, Put, Range, Selection};
+use crate::ops::number::Number;
 use crate::ops::reply::{Item, OpDone, TxnDone, Written};
 use crate::ops::request::Request;
 use crate::ops::scan::{DeleteRange, Page, Scan};
 use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use crate::ops::txn::Txn;
+use crate::value::Value;
 
 /// Builds the request for `transaction`, choosing one of three operations:
 /// - `txn` where possible. It is the most limited, but all daemons support it.
@@ -44,6 +46,12 @@ pub fn request(
             ..FencedTransaction::new(transaction.clone())
         }),
     })
+}
+
+/// Whether a condition compares a key's bytes with a number by `<`, `>`, `<=` or `>=`. By their
+/// bytes, 10 is less than 9, so the user probably meant a numeric comparison.
+pub fn orders_number_as_bytes(relation: Relation, value: &Value) -> bool {
+    !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }
 
 /// Extracts the [`Transaction`] from a `txn`, `transact` or `transact_fenced` request. Returns

@@ -10,7 +10,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;
 
 use crate::cmd::changed_field::IfExistsFlag;
-use crate::cmd::prefix_checks::NeighbourSearch;
+use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
@@ -123,7 +123,7 @@ pub(crate) fn warn_of_effects(
 
 /// Fails if a rule for a prefix such as `app` would cover keys both inside and outside `app/`.
 fn refuse_neighbour(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
-    let search = NeighbourSearch::at_node(client, prefix.as_bytes(), None)?;
+    let search = prefix_checks::search_neighbours(client, prefix.as_bytes(), None)?;
     let Some(key) = search.neighbour().filter(|_| search.has_own_folder()) else { return Ok(()) };
     let message = format!("the prefix {prefix:?} also covers {key}, outside its folder");
     let hint = format!("write {prefix}/ for the folder alone, or add --yes for all these keys");

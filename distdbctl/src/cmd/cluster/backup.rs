@@ -23,6 +23,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
+use crate::cmd::data::export::ALL_KEYS_HINT;
 use crate::connect::client::CliNodeClient;
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
@@ -30,7 +31,6 @@ use crate::error::{CliError, CliErrorCode};
 use crate::files::atomic_file::AtomicFile;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
-use crate::operands;
 use crate::output::CliOutputStreams;
 
 pub(crate) fn run(
@@ -50,9 +50,9 @@ pub(crate) fn run(
         }
         (Some(BackupCommand::Show { path, spans }), _) => inspect::show(path, *spans, output),
         (Some(BackupCommand::Verify { path }), _) => inspect::verify(path, output),
-        (Some(BackupCommand::Export { path, at, prefix }), _) => {
-            let prefix = operands::prefix(prefix.as_deref())?;
-            export::export(path, at.as_ref().map(|at| at.warned(output)), &prefix, output)
+        (Some(BackupCommand::Export { path, at, prefix, bounds }), _) => {
+            let scope = bounds.select(prefix.as_deref(), ALL_KEYS_HINT)?;
+            export::export(path, at.as_ref().map(|at| at.warned(output)), &scope, output)
         }
         (None, Some(directory)) => follow::follow(globals, directory, &spec, &args.keep, output),
         (None, None) => {

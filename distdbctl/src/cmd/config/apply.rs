@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::prefix::{is_accidental, lacks_separator};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 
-use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::connect::client::CliNodeClient;
 use crate::connect::{binary_keys, readable};
@@ -53,7 +53,7 @@ pub(crate) fn apply(
     let prefix = args.prefix.read()?;
     // The prefix must end in a separator such as `/`. With the prefix `app`, the setting `port`
     // would become the key `appport`, and `--prune` would delete keys under `apple/`.
-    if prefix.ends_with(|last: char| last.is_alphanumeric() || last == '*') {
+    if lacks_separator(&prefix) || prefix.ends_with('*') {
         let hint = if Path::new(&prefix).is_file() && !path.exists() && path != Path::new("-") {
             "the file comes first: apply PATH PREFIX".to_owned()
         } else {
@@ -61,11 +61,9 @@ pub(crate) fn apply(
         };
         return Err(CliError::usage("the prefix must end in a separator").with_hint(hint));
     }
-    if args.prune && prefix.is_empty() {
-        return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
-    }
-    if args.prune {
-        prefix_checks::refuse_slash(prefix.as_bytes())?;
+    if args.prune && is_accidental(&prefix) {
+        let message = format!("with the prefix {prefix:?}, --prune could delete all other keys");
+        return Err(CliError::usage(message).with_hint("name a prefix, such as app/"));
     }
     let values = match (path.is_dir(), args.from) {
         (true, None) => directory::read(path, &prefix, args.trim, output)?,

@@ -15,10 +15,10 @@ use distdb_protocol::ops::reply::{self, Item};
 use distdb_protocol::ops::request::Request;
 
 use crate::cmd::config::history::log;
-use crate::cmd::prefix_checks::NeighbourSearch;
+use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::cmd::printing::{differences, items};
-use crate::cmd::ranges;
+use crate::cmd::ranges::{self, KeyScope, RangeFlags};
 use crate::connect::client::{CliNodeClient, decode};
 use crate::connect::readable;
 use crate::error::exit::CliExitCode;
@@ -35,13 +35,15 @@ const ADVICE_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RevertArgs {
-    /// The key, unless you give --prefix
+    /// The key, unless you give --prefix, --start or --end
     key: Option<OsString>,
     /// Restore the state as of this revision or time; required, here or with --rev or --at
     revision: Option<OsString>,
     /// Restore all keys with this prefix at once, and delete those created since
-    #[arg(long, conflicts_with = "once")]
+    #[arg(long)]
     prefix: Option<OsString>,
+    #[command(flatten)]
+    bounds: RangeFlags,
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +60,9 @@ pub(crate) fn revert(
 ) -> Result<CliExitCode, CliError> {
     // `revert` takes a key or a prefix, and then a revision. With `--prefix`, clap puts the
     // revision into the first operand, `key`. So collect whichever arguments are present, in order.
-    let words = Vec::from_iter([&args.prefix, &args.key, &args.revision].into_iter().flatten());
+    let is_range = args.bounds.are_given();
+    let prefix = args.prefix.clone().or_else(|| is_range.then(OsString::new));
+    let words = Vec::from_iter([&prefix, &args.key, &args.revision].into_iter().flatten());
     let (name, at) = match (words.as_slice(), args.when.moment()) {
         (&[name], Some(at)) => (name, at),
         (&[name, point], None) => {
@@ -74,7 +78,9 @@ pub(crate) fn revert(
                      one to undo",
                     quoted(prefix)
                 )),
-                (_, Some(key)) if lacks_revision => missing_revision_hint(globals, key),
+                (_, Some(key)) if lacks_revision && !is_range => {
+                    missing_revision_hint(globals, key)
+                }
                 _ => None,
             };
             let usual = || "--rev or --at may stand for REVISION".to_owned();
@@ -82,11 +88,14 @@ pub(crate) fn revert(
         }
     };
     let client = &mut CliNodeClient::new(globals)?;
-    if args.prefix.is_some() {
-        revert_prefix(client, &arguments::prefix(name)?, at, args.dry_run, output)
-    } else {
-        revert_key(client, &arguments::key(name)?, at, args, output)
+    if prefix.is_none() {
+        return revert_key(client, &arguments::key(name)?, at, args, output);
     }
+    if args.once.once.is_some() {
+        return Err(CliError::usage("--once works only with one key"));
+    }
+    let scope = args.bounds.select(args.prefix.as_deref(), "name a prefix, such as app/")?;
+    revert_prefix(client, &scope, at, args.dry_run, output)
 }
 
 /// For a `revert KEY` without a revision, returns a hint with the command that undoes the key's
@@ -106,25 +115,25 @@ fn how_to_undo(client: &mut CliNodeClient, key: &Key) -> Option<String> {
 
 fn revert_prefix(
     client: &mut CliNodeClient,
-    prefix: &str,
+    scope: &KeyScope,
     at: Moment,
     is_dry_run: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // A script passes an empty prefix if its variable is not set.
-    if prefix.is_empty() {
-        let error = CliError::usage("an empty --prefix would revert every key");
-        return Err(error.with_hint("name a prefix, such as app/"));
-    }
-    let (then, now) = PrefixSnapshot::read_changed(client, prefix, at)?;
+    let prefix = &scope.prefix;
+    let (then, now) = PrefixSnapshot::read_changed(client, scope, at)?;
     if now.has_binary {
         output.escape_controls();
     }
     readable::require_readable(client, prefix)?;
-    let keys = then.settings.keys().chain(now.settings.keys());
-    NeighbourSearch::at_node(client, prefix.as_bytes(), None)?.and(keys).refuse_neighbour()?;
+    if !scope.is_range {
+        let keys = then.settings.keys().chain(now.settings.keys());
+        let search = prefix_checks::search_neighbours(client, prefix.as_bytes(), None)?;
+        prefix_checks::refuse_neighbour(&search.and(keys))?;
+    }
     if then.key_count() == 0 && now.key_count() == 0 {
-        let message = format!("no key has the prefix {prefix:?}, and none had it then");
+        let verb = if scope.is_range { "was" } else { "had it" };
+        let message = format!("{}, and none {verb} then", scope.no_key());
         return Err(Failure::new(ErrorCode::NotFound, message).into());
     }
     let mut wanted = BTreeMap::new();

@@ -1,8 +1,9 @@
 //! `delete`: deletes a key, a range, or all keys with a prefix.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::prefix::lacks_separator;
 use distdb_protocol::ops::cluster::Modes;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{self, Range, Selection};
@@ -11,7 +12,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, RangeDeleted};
 use distdb_protocol::ops::span::Span;
 
-use crate::cmd::prefix_checks::{self, NeighbourSearch};
+use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::ranges::{self, RangeFlags};
 use crate::cmd::undo_warning::{self, BulkDeletion};
@@ -51,8 +52,10 @@ pub(crate) struct DeleteArgs {
 
 pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     let prefix = delete.binary.prefix(delete.prefix.as_deref().unwrap_or_default())?;
-    prefix_checks::refuse_slash(&prefix)?;
-    let may_have_neighbours = prefix_checks::lacks_separator(&prefix) && !delete.bounds.are_given();
+    if delete.prefix.is_some() {
+        prefix_checks::refuse_accidental(&prefix, "use --all if that is what you want")?;
+    }
+    let may_have_neighbours = lacks_separator(&prefix) && !delete.bounds.are_given();
     let prepared = unchecked(delete)?;
     let range = prepared.request.span().cloned();
     if !may_have_neighbours && range.is_none() {
@@ -60,7 +63,7 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     }
     Ok(prepared.checking(move |client| {
         if may_have_neighbours {
-            NeighbourSearch::at_node(client, &prefix, None)?.refuse_neighbour()?;
+            prefix_checks::refuse_ambiguous(client, &prefix, None)?;
         }
         range.as_ref().map_or(Ok(()), |span| prefix_checks::refuse_other_modes(client, span))
     }))
@@ -69,10 +72,6 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
 fn unchecked(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     let binary = delete.binary;
     let named = delete.prefix.as_deref();
-    if named.is_some_and(OsStr::is_empty) {
-        return Err(CliError::usage("an empty --prefix would delete every key")
-            .with_hint("use --all if that is what you want"));
-    }
     if delete.key.is_none() && (delete.bounds.are_given() || delete.guard.previous || binary.is_on)
     {
         let span = delete.bounds.span(named, binary)?;

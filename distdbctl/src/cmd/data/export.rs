@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use clap::{Args as ClapArgs, ValueEnum};
+use distdb_protocol::client::prefix::folder_of;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, ModeTable, Resolver};
@@ -15,8 +16,9 @@ use distdb_protocol::ops::locks::LeaseList;
 use distdb_protocol::ops::reply::{Get, Item, Leases, List};
 use distdb_protocol::ops::request::Request;
 
-use crate::cmd::prefix_checks::{self, NeighbourSearch};
+use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::modes;
+use crate::cmd::ranges::{KeyScope, RangeFlags};
 use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
 use crate::connect::readable;
@@ -29,10 +31,14 @@ use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
 
+pub(crate) const ALL_KEYS_HINT: &str = "to export all keys, omit the prefix";
+
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExportArgs {
     /// Only keys with this prefix
     pub(crate) prefix: Option<OsString>,
+    #[command(flatten)]
+    bounds: RangeFlags,
     #[command(flatten)]
     pub(crate) freshness: FreshnessFlags,
     /// The format of the output
@@ -57,21 +63,28 @@ pub(crate) fn export(
     export: &ExportArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let prefix = operands::prefix(export.prefix.as_deref())?;
     let read = export.freshness.read();
     if export.format == ExportFormat::Env {
-        let range = Range { prefix: prefix_checks::folder_of(&prefix), read, ..Range::new() };
+        if export.bounds.are_given() {
+            return Err(CliError::usage("--format env takes a folder, and no --start or --end"));
+        }
+        let prefix = folder_of(&operands::prefix(export.prefix.as_deref())?);
+        let range = Range { prefix, read, ..Range::new() };
         return export_variables(client, range, &export.naming, output);
     }
     if export.naming != EnvNamingFlags::default() {
         return Err(CliError::usage("--upper and --allow need --format env"));
     }
+    let scope = export.bounds.select(export.prefix.as_deref(), ALL_KEYS_HINT)?;
+    let prefix = scope.prefix.clone();
     readable::require_readable(client, &prefix)?;
-    NeighbourSearch::at_node(client, prefix.as_bytes(), read)?.refuse_neighbour()?;
+    if !scope.is_range {
+        prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), read)?;
+    }
     let mut lookup = KeyMetadataLookup::new(client, &prefix, read)?;
     let mut lines = 0;
-    let range = Range { prefix: prefix.clone(), read, ..Range::new() };
-    let why_inconsistent = read_all(client, range, |items| {
+    let why_inconsistent = read_all(client, Range { read, ..scope.to_list() }, |mut items| {
+        items.retain(|item| scope.has(&item.key));
         lookup.find_ttls(&items)?;
         for item in items {
             for line in lookup.lines(item)? {
@@ -83,7 +96,7 @@ pub(crate) fn export(
     })?;
     // Check again, because the access rules may have changed during the export.
     readable::require_readable(client, &prefix)?;
-    refuse_nothing(&prefix, lines)?;
+    refuse_nothing(&scope, lines)?;
     output.json(&ExportTrailer { end: true, lines })?;
     if let Some(why) = why_inconsistent {
         output.note(&format!("the export is not a point-in-time snapshot: {why}"));
@@ -94,13 +107,13 @@ pub(crate) fn export(
     Ok(CliExitCode::DONE)
 }
 
-/// Fails if an export of `prefix` has no `lines`, so that a mistyped prefix leaves no file that is
-/// marked as complete. An empty cluster may be exported as a whole.
-pub(crate) fn refuse_nothing(prefix: &str, lines: u64) -> Result<(), CliError> {
-    if lines > 0 || prefix.is_empty() {
+/// Fails if an export has no `lines`, so that a mistyped prefix leaves no file that is marked as
+/// complete. An empty cluster may be exported as a whole.
+pub(crate) fn refuse_nothing(scope: &KeyScope, lines: u64) -> Result<(), CliError> {
+    if lines > 0 || scope.prefix.is_empty() && !scope.is_range {
         return Ok(());
     }
-    let failure = Failure::new(ErrorCode::NotFound, format!("no key has the prefix {prefix:?}"));
+    let failure = Failure::new(ErrorCode::NotFound, scope.no_key());
     Err(failure.with_hint("export takes a prefix without wildcards, and writes to stdout").into())
 }
 

@@ -16,12 +16,13 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use distdb_input::text;
 use distdb_protocol::client;
+use distdb_protocol::client::prefix::{is_accidental, lacks_separator};
 use distdb_protocol::ops::compare::Target;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::transaction::{Step, Transaction};
 
-use crate::cmd::prefix_checks::{NeighbourSearch, lacks_separator};
+use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::{CliError, LocalErrorCode};
 use crate::formats::{dollar_quote, excerpt};
@@ -78,9 +79,9 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
         return Ok(prepared);
     }
     Ok(prepared.checking(move |client| {
-        prefixes.iter().try_for_each(|prefix| {
-            NeighbourSearch::at_node(client, prefix.as_bytes(), None)?.refuse_neighbour()
-        })
+        prefixes
+            .iter()
+            .try_for_each(|prefix| prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), None))
     }))
 }
 
@@ -121,23 +122,29 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
         let hint = r#"for numbers, write "target":"number"; for bytes, use bytes(KEY) in a text"#;
         return Err(failure.with_hint(hint).into());
     }
-    let prefixes = deleted_prefixes(&members);
-    if prefixes.iter().any(|prefix| prefix == "/") {
-        let hint = r#"to delete those keys, use delete_range with "start":"/","end":"0""#;
-        return Err(Failure::bad_request("a prefix is only a slash").with_hint(hint).into());
-    }
-    Ok((call, prefixes))
+    Ok((call, deleted_prefixes(&members)?))
 }
 
 /// Returns the prefixes that a transaction or step in JSON deletes as a whole, at any level. The
-/// parsed request can't tell, because it holds a prefix in the same way as a range.
-fn deleted_prefixes(step: &serde_json::Value) -> Vec<String> {
-    let is_deletion = step["op"] == "delete" || step["op"] == "delete_range";
-    if is_deletion && step["start"].is_null() && step["end"].is_null() {
-        return Vec::from_iter(step["prefix"].as_str().map(str::to_owned));
+/// parsed request can't tell, because it holds a prefix in the same way as a range. Fails if an
+/// empty variable has probably made a deletion too wide.
+fn deleted_prefixes(step: &serde_json::Value) -> Result<Vec<String>, Failure> {
+    if step["op"] != "delete" && step["op"] != "delete_range" {
+        let branches = ["then", "else"].into_iter().filter_map(|name| step[name].as_array());
+        let found: Result<Vec<_>, _> = branches.flatten().map(deleted_prefixes).collect();
+        return Ok(found?.concat());
     }
-    let branches = ["then", "else"].into_iter().filter_map(|name| step[name].as_array());
-    branches.flatten().flat_map(deleted_prefixes).collect()
+    let bounds = [&step["start"], &step["end"]];
+    if bounds.iter().any(|bound| **bound == "") {
+        return Err(Failure::bad_request("the start or the end of a range to delete is empty")
+            .with_hint("omit the field for a range that is open at that end"));
+    }
+    let prefix = step["prefix"].as_str().filter(|_| bounds.iter().all(|bound| bound.is_null()));
+    if prefix.is_some_and(is_accidental) {
+        let hint = "for those keys, write delete --all or delete --start / --end 0 in a text";
+        return Err(Failure::bad_request("a prefix is empty, or only a slash").with_hint(hint));
+    }
+    Ok(Vec::from_iter(prefix.map(str::to_owned)))
 }
 
 fn is_json(text: &str) -> bool {
@@ -152,7 +159,7 @@ fn orders_number_as_bytes(transaction: &Transaction) -> bool {
     then.iter().chain(otherwise).any(is_nested)
         || compares.iter().any(|compare| {
             matches!(&compare.target, Target::Value(value)
-                if grammar::orders_number_as_bytes(compare.relation, value))
+                if client::txn::orders_number_as_bytes(compare.relation, value))
         })
 }
 

@@ -9,11 +9,11 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
+use distdb_protocol::client::prefix::folder_of;
 use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
-use crate::cmd::prefix_checks;
 use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
@@ -76,7 +76,7 @@ pub(crate) fn exec(
     args: &ExecArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let prefix = prefix_checks::folder_of(&args.prefix.read()?);
+    let prefix = folder_of(&args.prefix.read()?);
     if prefix.is_empty() {
         return Err(CliError::usage("an empty prefix would hand every key to the command")
             .with_hint("name a prefix, such as app/"));

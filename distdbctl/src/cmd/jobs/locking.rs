@@ -133,9 +133,7 @@ pub(crate) fn get(
     let client = CliNodeClient::lasting(globals)?;
     let limit = wait.or(hung_after);
     let acquire = Acquire::lock(Clock::Boot.now(), spec.clone(), claim.ttl, limit, client.policy());
-    // Only `--wait` says for how long the user would put up with an outage at the start.
-    let has_limit = wait.is_some_and(|wait| !wait.is_zero());
-    let acquire = if has_limit { acquire } else { acquire.failing_early() };
+    let acquire = acquire.failing_early_without(wait);
     let is_watched = wait != Some(Duration::ZERO) && output.has_spectator();
     let mut pending = PendingLock::new(client, acquire, is_watched.then(|| spec.name.clone()));
     let mut signals = None;

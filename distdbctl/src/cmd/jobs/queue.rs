@@ -16,6 +16,7 @@ use distdb_protocol::client::queue::{self, DELAYED, QueueKeys};
 use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
 use distdb_protocol::ops::reply::{Item, List};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -59,6 +60,10 @@ impl Driver for PushDriver {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
         let outcome = self.client.call_raw(&call.request, call.once.as_ref());
         Ok(outcome.inspect_err(|error| self.error_code = Some(error.code))?)
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        Ok(self.client.await_status().inspect_err(|error| self.error_code = Some(error.code))?)
     }
 
     async fn conclude<R: DeserializeOwned>(

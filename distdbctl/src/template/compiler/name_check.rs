@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use distdb_protocol::key::{Key, check_prefix};
+use distdb_protocol::key::Key;
 use minijinja::Environment;
 use minijinja::machinery::Instruction;
 use minijinja::tests::{is_filter, is_test};
@@ -112,7 +112,7 @@ impl<'a> JinjaNameChecker<'a> {
             ("map", 0) => self.check_filter(text.trim_start_matches(COLLECTION)),
             ("select" | "reject", 0) | ("selectattr" | "rejectattr", 1) => self.check_test(text),
             ("key" | "exists", 0) => Key::try_from(text).map(drop).map_err(wrong),
-            ("keys", 0) => check_prefix(text).map_err(wrong),
+            ("keys", 0) => functions::check_folder(text),
             _ => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 # The types of the extension module. The docstrings are in src/.
 
 from collections.abc import Sequence
+from decimal import Decimal
 from os import PathLike
 from types import GenericAlias
 from typing import Any, Generic, Literal, TypeVar, final
@@ -184,6 +185,10 @@ class Queue:
 class Compare:
     @staticmethod
     def value(key: str, relation: _Relation, value: _Value) -> Compare: ...
+    @staticmethod
+    def bytes(key: str, relation: _Relation, value: _Value) -> Compare: ...
+    @staticmethod
+    def number(key: str, relation: _Relation, number: float | Decimal | str) -> Compare: ...
     @staticmethod
     def version(key: str, relation: _Relation, version: int) -> Compare: ...
     @staticmethod

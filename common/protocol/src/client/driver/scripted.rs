@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 use crate::client::Error;
 use crate::client::driver::{Driver, call};
 use crate::ops::request::{Call, Request};
+use crate::ops::status::Status;
 
 #[derive(Default)]
 pub(in crate::client) struct ScriptedDriver {
@@ -29,6 +30,10 @@ impl Driver for ScriptedDriver {
         let Some(result) = self.answers.pop_front() else { return std::future::pending().await };
         let header = json!({ "node": "n", "mode": "raft", "revision": 10 });
         Ok(json!({ "ok": true, "header": header, "result": result? }).to_string().into_bytes())
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        call(self, Request::Status).await
     }
 
     async fn conclude<R: DeserializeOwned>(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use distdb_protocol::client::prefix::NeighbourSearch;
 use distdb_protocol::modes::{Mode, Resolver};
 use distdb_protocol::ops::keys::Moment;
 use distdb_store::backup::directory::Chain;
@@ -12,7 +13,8 @@ use distdb_store::backup::{Contents, RestoreError, restore, restore_moment};
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
 use crate::cmd::data::export::refuse_nothing;
-use crate::cmd::prefix_checks::NeighbourSearch;
+use crate::cmd::prefix_checks;
+use crate::cmd::ranges::KeyScope;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::formats::export_lines::{ExportLine, ExportTrailer};
@@ -22,10 +24,11 @@ use crate::output::CliOutputStreams;
 pub(super) fn export(
     path: &Path,
     at: Option<Moment>,
-    prefix: &str,
+    scope: &KeyScope,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
+    let prefix = scope.prefix.as_str();
     let mut rows = Vec::new();
     let mut conflicting = BTreeSet::new();
     for (key, item) in state.store.range(prefix, None) {
@@ -52,12 +55,14 @@ pub(super) fn export(
             .range(prefix, None)
             .map(|(key, _, value)| (key, Mode::Broadcast, None, value.clone())),
     );
-    rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
+    rows.retain(|(key, mode, ..)| scope.has(key) && state.modes.mode_of(key.as_str()) == *mode);
     rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
-    NeighbourSearch::among(prefix.as_bytes(), rows.iter().map(|(key, ..)| *key))
-        .refuse_neighbour()?;
+    if !scope.is_range {
+        let search = NeighbourSearch::among(prefix.as_bytes(), rows.iter().map(|(key, ..)| *key));
+        prefix_checks::refuse_neighbour(&search)?;
+    }
     let lines = rows.len() as u64;
-    refuse_nothing(prefix, lines)?;
+    refuse_nothing(scope, lines)?;
     for (key, mode, ttl_ms, value) in rows {
         let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);
         let line = ExportLine::new(key.clone(), mode, is_element, ttl_ms, value);

@@ -7,6 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use distdb_input::{duration, path};
 use distdb_store::backup::directory::Keep;
 
+use crate::cmd::ranges::RangeFlags;
 use crate::error::CliError;
 use crate::flags::FreshnessFlags;
 use crate::operands::flags::RevisionOrTime;
@@ -85,6 +86,8 @@ pub(crate) enum BackupCommand {
         /// Only keys with this prefix
         #[arg(long)]
         prefix: Option<OsString>,
+        #[command(flatten)]
+        bounds: RangeFlags,
     },
     /// Restore a backup in memory, and check its hash; exit 7 if it is damaged
     Verify {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use distdb_protocol::client::pipeline::Asked;
-use distdb_protocol::client::retry::{Awaits, modes_of};
+use distdb_protocol::client::retry::modes_of;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, ModeTable, Resolver, Rule};
@@ -12,7 +12,6 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{self, Element, Range};
 use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::{Call, Request};
-use distdb_protocol::ops::status::Status;
 use distdb_protocol::value::Value;
 
 use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
@@ -54,8 +53,7 @@ impl ImportTarget {
         on_conflict: ImportConflictPolicy,
         prefix: String,
     ) -> Result<Self, CliError> {
-        client.connect(Awaits::Known, client.deadline())?;
-        let status: Status = client.call(&Request::Status)?;
+        let status = client.await_status()?;
         let modes = modes_of(&status).ok_or_else(decode::contradictory)?;
         let mut existing_at_start = BTreeSet::new();
         let takes_binary = status.raft.is_some();

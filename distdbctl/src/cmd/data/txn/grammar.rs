@@ -20,13 +20,13 @@ mod nested;
 
 use std::str::FromStr;
 
+use distdb_protocol::client::prefix::is_accidental;
 use distdb_protocol::client::txn;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::{Key, check_prefix};
 use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::keys::Incr;
-use distdb_protocol::ops::number::Number;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, Scan};
 use distdb_protocol::ops::span::Span;
@@ -236,7 +236,7 @@ impl<'a> TxnParser<'a> {
         (sign, relation): (&str, Relation),
         value: &Value,
     ) -> Result<(), TxnDiagnostic> {
-        if !orders_number_as_bytes(relation, value) {
+        if !txn::orders_number_as_bytes(relation, value) {
             return Ok(());
         }
         let number = if hides_values() { b"N" } else { value.as_bytes().trim_ascii() };
@@ -360,16 +360,15 @@ impl<'a> TxnParser<'a> {
         }
         // As in the `delete` command, an empty shell variable must not select all keys.
         let prefix = self.prefix_of(&word)?;
-        let what = match &*prefix {
-            "" => "the prefix is empty; to delete all keys, write delete --all",
-            "/" => {
-                "the prefix is only a slash; to delete those keys, write delete --start / --end 0"
-            }
-            _ => {
-                let span = Span::prefix(&prefix);
-                self.deleted_prefixes.push(prefix);
-                return Ok(self.delete_range(span));
-            }
+        if !is_accidental(&prefix) {
+            let span = Span::prefix(&prefix);
+            self.deleted_prefixes.push(prefix);
+            return Ok(self.delete_range(span));
+        }
+        let what = if prefix.is_empty() {
+            "the prefix is empty; to delete all keys, write delete --all"
+        } else {
+            "the prefix is only a slash; to delete those keys, write delete --start / --end 0"
         };
         Err(self.words.diagnostic_at(word.start, what))
     }
@@ -481,10 +480,4 @@ fn list(prefix: String) -> Step {
 
 fn scan(span: Span) -> Step {
     Step::Scan(Scan::new(span))
-}
-
-/// Whether a condition compares a key's bytes with a number by `<`, `>`, `<=` or `>=`. The user
-/// then probably meant a numeric comparison.
-pub(super) fn orders_number_as_bytes(relation: Relation, value: &Value) -> bool {
-    !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }

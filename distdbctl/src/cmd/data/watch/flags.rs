@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, ValueEnum};
+use distdb_protocol::client::prefix::is_folder;
 use distdb_protocol::ops::watching::EventKind;
 
 use crate::cmd::ranges::RangeFlags;
@@ -60,7 +61,7 @@ pub(crate) struct WatchArgs {
 impl WatchArgs {
     /// Whether KEY stands for all keys that begin with it.
     pub(crate) fn is_of_prefix(&self) -> bool {
-        self.prefix || self.key.as_ref().is_some_and(|key| key.as_encoded_bytes().ends_with(b"/"))
+        self.prefix || self.key.as_ref().is_some_and(|key| is_folder(key.as_encoded_bytes()))
     }
 }
 

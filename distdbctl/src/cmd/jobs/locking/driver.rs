@@ -5,6 +5,7 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::Driver;
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::status::Status;
 use serde::de::DeserializeOwned;
 
 use crate::connect::client::{CliNodeClient, Deadline};
@@ -12,6 +13,10 @@ use crate::connect::client::{CliNodeClient, Deadline};
 impl Driver for CliNodeClient {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
         Ok(self.call_raw(&call.request, call.once.as_ref())?)
+    }
+
+    async fn status(&mut self) -> Result<Status, Error> {
+        Ok(self.await_status()?)
     }
 
     async fn conclude<R: DeserializeOwned>(

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use distdb_input::text::CONVERT_HINT;
+use distdb_protocol::client::prefix::folder_of;
 use distdb_protocol::key::{Key, check_prefix};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
 
-use crate::cmd::prefix_checks;
 use crate::error::CliError;
 use crate::formats::template_syntax;
 
@@ -131,7 +131,7 @@ impl PlainTemplate {
             _ if tag.starts_with('#') => {
                 let prefix =
                     tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
-                let folder = prefix_checks::folder_of(prefix);
+                let folder = folder_of(prefix);
                 check_prefix(&folder).map_err(|error| error.to_string())?;
                 self.runs.push((Some(folder.clone()), Vec::new()));
                 let suspicion = template_syntax::in_prefix(prefix);
